@@ -13,6 +13,7 @@ pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option
         fields.extend(TextFields::new(line, layout.delimiter, layout.null.as_bytes()).take(most));
         return Ok(());
     }
+
     let mut at = Some(0);
     while let Some(start) = at.filter(|_| fields.len() < most) {
         let (field, next) = parse_csv_field(line, start, layout)?;
@@ -27,12 +28,14 @@ fn parse_csv_field(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Op
     let delimiter = layout.delimiter;
     let quote = layout.quote;
     let escape = layout.escape;
+
     let is_end = |byte: &u8| *byte == delimiter || *byte == quote;
     let plain = line[start..].iter().position(is_end).map_or(line.len(), |len| start + len);
     if line.get(plain) != Some(&quote) {
         let field = line.slice(start..plain);
         return Ok(((field != layout.null).then_some(field), (plain < line.len()).then_some(plain + 1)));
     }
+
     let mut out = BytesMut::from(&line[start..plain]);
     let mut at = plain;
     let mut inside = false;
@@ -50,7 +53,11 @@ fn parse_csv_field(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Op
             (_, byte) => out.extend_from_slice(&[byte]),
         }
     }
-    if inside { Err(bad_format("unterminated CSV quoted field")) } else { Ok((Some(out.freeze()), None)) }
+
+    if inside {
+        return Err(bad_format("unterminated CSV quoted field"));
+    }
+    Ok((Some(out.freeze()), None))
 }
 
 /// An iterator over the fields of a line in COPY's text format.
@@ -74,27 +81,30 @@ impl Iterator for TextFields<'_> {
     fn next(&mut self) -> Option<Option<Bytes>> {
         let start = self.position?;
         let bytes = &self.line[start..];
+
         let mut len = 0;
-        let mut escapes = false;
+        let mut has_escapes = false;
         while let Some(skip) = bytes[len..].iter().position(|byte| *byte == self.delimiter || *byte == b'\\') {
             len += skip;
             if bytes[len] == self.delimiter {
                 break;
             }
-            escapes = true;
+            has_escapes = true;
             // Skip the backslash and the escaped byte, if there is one.
             len = (len + 2).min(bytes.len());
         }
-        let found = bytes.get(len).is_some_and(|byte| *byte == self.delimiter);
-        if !found {
+
+        let has_delimiter = bytes.get(len).is_some_and(|byte| *byte == self.delimiter);
+        if !has_delimiter {
             len = bytes.len();
         }
-        self.position = found.then_some(start + len + 1);
+        self.position = has_delimiter.then_some(start + len + 1);
+
         let field = self.line.slice(start..start + len);
         if field == self.null {
             return Some(None);
         }
-        Some(Some(if escapes { unescape(&field) } else { field }))
+        Some(Some(if has_escapes { unescape(&field) } else { field }))
     }
 }
 
@@ -117,6 +127,7 @@ fn decode_escape(rest: &[u8]) -> (Option<u8>, usize) {
         let values = from.iter().take(most).map_while(|byte| (*byte as char).to_digit(radix));
         values.fold((0u32, 0), |(value, len), digit| (value * radix + digit, len + 1))
     };
+
     let Some(first) = rest.first() else { return (None, 0) };
     match first {
         b'0'..=b'7' => {
@@ -179,6 +190,7 @@ mod tests {
             Ok::<_, String>(fields.into_iter().map(|field| field.map(|field| text(&field))).collect::<Vec<_>>())
         };
         let some = |text: &str| Some(text.to_owned());
+
         assert_eq!(csv("a,,\"\",\"b,\"\"c\"", "").unwrap(), [some("a"), None, some(""), some("b,\"c")]);
         assert_eq!(csv("a\"b,\"c,d", "").unwrap(), [some("ab,c"), some("d")]);
         assert_eq!(csv("x,\"x\"", ", NULL 'x'").unwrap(), [None, some("x")]);

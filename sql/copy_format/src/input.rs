@@ -99,6 +99,7 @@ impl Input {
     pub fn of_values(table: &Table, copy: &CopyStatement, settings: &FormatSettings) -> SqlResult<Self> {
         let positions = columns_of(table, &copy.what.columns)?;
         let layout = copy.layout.clone();
+
         let names: Vec<&str> = positions.iter().map(|at| table.columns[*at].name.as_str()).collect();
         let null = forced_columns(&layout.force_null, &names, Some(table), "FORCE_NULL")?;
         let not_null = forced_columns(&layout.force_not_null, &names, Some(table), "FORCE_NOT_NULL")?;
@@ -106,11 +107,13 @@ impl Input {
             let column_type = table.columns[*column].column_type;
             CopyColumn { column: *column, row_position: at, column_type, force_null: null[at], not_null: not_null[at] }
         };
+
         let source = match layout.kind {
             Kind::Text | Kind::Parquet => RowReader::Lines(Lines::default()),
             Kind::Csv => RowReader::Lines(Lines::csv(layout.quote, layout.escape)),
             Kind::Binary => RowReader::Tuples(Tuples::default()),
         };
+
         Ok(Input {
             columns: positions.iter().enumerate().map(column).collect(),
             template: vec![Datum::Null; positions.len()],
@@ -134,7 +137,10 @@ impl Input {
     /// start time, for defaults. Fails like [`Input::of_values`], or with the error of a default.
     pub fn new(target: Target, copy: &CopyStatement, settings: &FormatSettings, now_us: i64) -> SqlResult<Self> {
         let mut input = Self::of_values(&target.table, copy, settings)?;
-        input.columns.iter_mut().for_each(|column| column.row_position = column.column);
+        for column in &mut input.columns {
+            column.row_position = column.column;
+        }
+
         let env = Env { row: &[], params: &[], now_us, settings };
         input.template = vec![Datum::Null; target.table.columns.len()];
         input.volatile_defaults.1 = now_us;
@@ -156,6 +162,7 @@ impl Input {
                 }
             }
         }
+
         // CHECK and partition constraints cannot be evaluated before the sequence values are filled in.
         let has_conditions = !target.checks.is_empty() || target.table.family.partition.is_some();
         input.target = (input.sequence_columns.is_empty() || !has_conditions).then_some(target);
@@ -209,7 +216,12 @@ impl Input {
     /// violation, or with the error of a type's input function. Each error names the input line.
     pub fn next_row(&mut self) -> SqlResult<Option<InputLine>> {
         let mut fields = std::mem::take(&mut self.fields);
-        let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.parse_row(&fields)).transpose());
+        let row = match self.next_fields(&mut fields) {
+            Ok(true) => self.parse_row(&fields).map(Some),
+            Ok(false) => Ok(None),
+            Err(error) => Err(error),
+        };
+
         fields.clear();
         self.fields = fields;
         row
@@ -240,11 +252,12 @@ impl Input {
             let lines = match &mut self.source {
                 RowReader::Lines(lines) => lines,
                 RowReader::Tuples(tuples) => {
-                    let found = tuples.next_tuple(width, fields);
-                    self.line_number += u64::from(found != Ok(false));
-                    return found.map_err(|error| self.placed(error));
+                    let has_tuple = tuples.next_tuple(width, fields);
+                    self.line_number += u64::from(has_tuple != Ok(false));
+                    return has_tuple.map_err(|error| self.placed(error));
                 }
             };
+
             let line = lines.next_line();
             let inner = lines.inner();
             self.line_number += u64::from(line != Ok(None));
@@ -258,15 +271,18 @@ impl Input {
                 Err(error) => return Err(self.placed(error)),
             };
             self.line_number += inner;
+
             let header = std::mem::replace(&mut self.header, Header::No);
             let most = if header == Header::Match { usize::MAX } else { width + 1 };
             if header == Header::Yes {
                 continue;
             }
+
             fields::split(&self.line_text, &self.layout, most, fields).map_err(|error| self.in_line(error))?;
             if header == Header::No {
                 return Ok(true);
             }
+
             self.check_header(fields).map_err(|error| self.in_line(error))?;
             fields.clear();
         }
@@ -278,6 +294,7 @@ impl Input {
             let width = self.columns.len();
             return Err(bad_format(format!("wrong number of fields in header line: got {count}, expected {width}")));
         }
+
         for (at, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
             let name = &self.table.columns[column.column].name;
             let got = match field {
@@ -298,18 +315,21 @@ impl Input {
         for (at, default) in &self.volatile_defaults.0 {
             row[*at] = default.eval(&env)?;
         }
+
         if self.columns.is_empty() && self.line_text.is_empty() {
             return Ok(InputLine::Row(row));
         }
         if fields.len() > self.columns.len() {
             return Err(self.in_line(bad_format("extra data after last expected column")));
         }
+
         let markers = self.default_markers()?;
         for (number, column) in self.columns.iter().enumerate() {
             let name = &self.table.columns[column.column].name;
             let Some(field) = fields.get(number) else {
                 return Err(self.in_line(bad_format(format!("missing data for column \"{name}\""))));
             };
+
             let value = match field {
                 _ if markers.get(number) == Some(&true) => continue,
                 None if column.not_null => {
@@ -319,6 +339,7 @@ impl Input {
                 Some(field) => self.parse_field(field, column),
                 None => self.checked_null(column),
             };
+
             row[column.row_position] = match value {
                 Err(error) if self.layout.tolerance.is_some() && is_refusal_by_type(&error) => {
                     let quoted = |field: &Bytes| format!("\"{}\"", truncate_for_error(field));
@@ -332,6 +353,7 @@ impl Input {
                 value => value?,
             };
         }
+
         if let Some(target) = &self.target {
             target.check_row(&row, &self.settings).map_err(|error| self.in_line(error))?;
         }
@@ -353,16 +375,16 @@ impl Input {
     /// evaluated without a session are skipped here, and checked when the row is inserted.
     fn checked_null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
-        let check = || {
-            opaque::check_domain(oid, &pg::Value::Null, &values::session_snapshot(&self.settings, self.settings.now_us))
-                .err()
-        };
-        match pg::types::is_domain(oid).then(check).flatten() {
-            Some(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => Err(error.with_place(format!(
-                "{}, column {}: null input",
-                self.error_context(),
-                self.table.columns[column.column].name
-            ))),
+        if !pg::types::is_domain(oid) {
+            return Ok(Datum::Null);
+        }
+
+        let session_snapshot = values::session_snapshot(&self.settings, self.settings.now_us);
+        match opaque::check_domain(oid, &pg::Value::Null, &session_snapshot) {
+            Err(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => {
+                let name = &self.table.columns[column.column].name;
+                Err(error.with_place(format!("{}, column {name}: null input", self.error_context())))
+            }
             _ => Ok(Datum::Null),
         }
     }
@@ -384,10 +406,11 @@ impl Input {
                 error.with_place(format!("{}, column {name}", self.error_context()))
             });
         }
-        let of = column.column_type;
-        let parsed = match self.names.as_ref().filter(|(names, _)| names.handles(of)) {
-            Some((names, session_snapshot)) => names.parse(field, of, session_snapshot),
-            None => text::parse(field, of, &self.settings),
+
+        let column_type = column.column_type;
+        let parsed = match self.names.as_ref().filter(|(names, _)| names.handles(column_type)) {
+            Some((names, session_snapshot)) => names.parse(field, column_type, session_snapshot),
+            None => text::parse(field, column_type, &self.settings),
         };
         parsed.map_err(|error| {
             // An encoding error is reported for the line, not for a column.

@@ -41,10 +41,11 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
     if names.is_empty() {
         return Ok(table.visible().filter(|(_, column)| column.generated.is_none()).map(|(at, _)| at).collect());
     }
+
     let mut positions = Vec::with_capacity(names.len());
     for name in names {
-        let found = table.visible().find(|(_, column)| column.name == *name);
-        let (at, column) = found.ok_or_else(|| SqlError::undefined_column(name, &table.name))?;
+        let column = table.visible().find(|(_, column)| column.name == *name);
+        let (at, column) = column.ok_or_else(|| SqlError::undefined_column(name, &table.name))?;
         if column.generated.is_some() {
             let message = format!("column \"{name}\" is a generated column");
             return Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)
@@ -54,6 +55,7 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
             let message = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
         }
+
         positions.push(at);
     }
     Ok(positions)
@@ -78,6 +80,7 @@ fn forced_columns(
             None => SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
         });
     }
+
     Ok(copied.iter().map(|copied| names.iter().any(|name| name == copied)).collect())
 }
 

@@ -71,6 +71,7 @@ impl Lines {
         if self.partial_line.is_empty() {
             self.quoted_line_breaks = 0;
         }
+
         let line = self.raw_line()?;
         match line {
             Some(line) if &line[..] == b"\\." && (self.quotes.is_none() || pg::dialect::is_postgres15()) => {
@@ -100,6 +101,7 @@ impl Lines {
         {
             return Ok(Some(line));
         }
+
         let end = if self.quotes.is_some() { self.unquoted_end() } else { self.unescaped_end() };
         match end {
             Some(at) if self.chunk[at] == b'\n' => {
@@ -116,6 +118,7 @@ impl Lines {
             },
             None => {}
         }
+
         self.buffer_unfinished(self.chunk.len())?;
         if self.is_input_finished && !self.partial_line.is_empty() {
             return Ok(Some(std::mem::take(&mut self.partial_line).freeze()));
@@ -151,6 +154,7 @@ impl Lines {
                 quotes.escaped = !quotes.escaped;
                 continue;
             }
+
             if byte == quotes.quote && !quotes.escaped {
                 quotes.in_quotes = !quotes.in_quotes;
             }
@@ -189,6 +193,7 @@ impl Lines {
                 0
             }
         };
+
         self.after_cr = false;
         let _ = self.chunk.split_to(len);
         Ok(Some(std::mem::take(&mut self.partial_line).freeze()))
@@ -259,20 +264,21 @@ mod tests {
     }
 
     fn lines_of(mut lines: Lines, chunks: &[&[u8]]) -> Result<Vec<String>, String> {
-        let mut found = Vec::new();
+        let mut texts = Vec::new();
         let mut take = |lines: &mut Lines| {
             while let Some(line) = lines.next_line().map_err(|e| e.message.clone())? {
-                found.push(String::from_utf8_lossy(&line).into_owned());
+                texts.push(String::from_utf8_lossy(&line).into_owned());
             }
             Ok::<_, String>(())
         };
+
         for chunk in chunks {
             lines.feed(Bytes::copy_from_slice(chunk));
             take(&mut lines)?;
         }
         lines.finish();
         take(&mut lines)?;
-        Ok(found)
+        Ok(texts)
     }
 
     #[test]
@@ -305,6 +311,7 @@ mod tests {
         assert_eq!(csv(&[b"a\nb\rc\n"]).unwrap_err(), "unquoted carriage return found in data");
         let escaped = lines_of(Lines::csv(b'\'', b'\\'), &[b"'a\\'\n'\nb\\\n"]).unwrap();
         assert_eq!(escaped, ["'a\\'\n'", "b\\"]);
+
         let mut lines = Lines::csv(b'"', b'"');
         lines.feed(Bytes::from_static(b"x\n\"a\nb\nc\"\n"));
         assert_eq!((lines.next_line().unwrap().is_some(), lines.inner()), (true, 0));

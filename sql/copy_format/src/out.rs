@@ -68,6 +68,7 @@ impl RowWriter {
         for name in names.iter().filter(|_| layout.header != Header::No) {
             layout.encoding.unwrap_or_default().encode(name.as_bytes())?;
         }
+
         Ok(RowWriter {
             names,
             types,
@@ -91,6 +92,7 @@ impl RowWriter {
     /// Adds a row. `row` has a datum for each column. Fails with 22P05 for a character that the encoding lacks.
     pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) -> SqlResult<()> {
         self.write_header_once();
+
         let mut out = std::mem::take(&mut self.out);
         let start = out.len();
         let encoding = self.layout.encoding.unwrap_or_default();
@@ -105,6 +107,7 @@ impl RowWriter {
                 out.put_slice(&line);
             }
         }
+
         self.message_ends.push(out.len());
         self.out = out;
         Ok(())
@@ -129,6 +132,7 @@ impl RowWriter {
         if std::mem::replace(&mut self.is_header_written, true) {
             return;
         }
+
         let mut out = std::mem::take(&mut self.out);
         if self.is_binary() {
             out.put_slice(SIGNATURE);
@@ -156,6 +160,7 @@ impl RowWriter {
                 out.put_slice(self.layout.null.as_bytes());
                 continue;
             }
+
             scratch.clear();
             text::format(datum, self.types[at], &self.settings, &mut scratch);
             self.layout.encoding.unwrap_or_default().fold_ascii(&mut scratch);
@@ -172,6 +177,7 @@ impl RowWriter {
                 out.put_i32(-1);
                 continue;
             }
+
             let at = out.len();
             out.put_i32(0);
             binary::send(datum, *column_type, &self.settings, out);
@@ -188,6 +194,7 @@ impl RowWriter {
         if self.layout.kind == Kind::Text {
             return escape(text.as_bytes(), self.layout.delimiter, out);
         }
+
         let quote = self.layout.quote;
         let escape = self.layout.escape;
         let special = |byte: &u8| matches!(byte, b'\n' | b'\r') || *byte == quote || *byte == self.layout.delimiter;
@@ -196,6 +203,7 @@ impl RowWriter {
         if !quoted && !is_end && text != self.layout.null && !text.as_bytes().iter().any(special) {
             return out.put_slice(text.as_bytes());
         }
+
         out.put_u8(quote);
         for byte in text.bytes() {
             if byte == quote || byte == escape {

@@ -28,6 +28,7 @@ pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Fo
     if !to.converts() || out[start..].is_ascii() {
         return Ok(());
     }
+
     let first = start + size_of::<i16>();
     let mut rest = &out[first..];
     let mut converted = Vec::with_capacity(out.len() - first);
@@ -35,6 +36,7 @@ pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Fo
         let format = formats.get(at).or(formats.first()).copied().unwrap_or_default();
         Conversion::To(to).field(conversion_type(column.pg_type, format), &mut rest, &mut converted)?;
     }
+
     out.truncate(first);
     out.extend_from_slice(&converted);
     Ok(())
@@ -56,6 +58,7 @@ impl StreamDecoder {
         if !from.converts() {
             return chunk;
         }
+
         let bytes = [&self.partial_character[..], &chunk[..]].concat();
         let mut out = Vec::with_capacity(2 * chunk.len());
         match from.decode_prefix(&bytes, &mut out) {

@@ -80,10 +80,11 @@ impl Tuples {
     /// input is needed.
     fn read_header(&mut self) -> SqlResult<bool> {
         let compared = self.buffer.len().min(SIGNATURE.len());
-        let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
         if self.buffer[..compared] != SIGNATURE[..compared] || (self.is_input_finished && compared < SIGNATURE.len()) {
             return Err(bad_format("COPY file signature not recognized"));
         }
+
+        let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
         let flags = number(SIGNATURE.len());
         let length = number(SIGNATURE.len() + 4);
         match flags {
@@ -94,6 +95,7 @@ impl Tuples {
             }
             _ => {}
         }
+
         match length.map(usize::try_from) {
             None if !self.is_input_finished => Ok(false),
             Some(Ok(length)) => {
@@ -107,12 +109,12 @@ impl Tuples {
 
     fn read_tuple(&mut self, width: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
         if self.buffer.len() < self.needed_bytes.max(2) {
-            return if self.is_input_finished && self.buffer.len() >= 2 {
-                Err(bad_format("unexpected EOF in COPY data"))
-            } else {
-                Ok(false)
-            };
+            if self.is_input_finished && self.buffer.len() >= 2 {
+                return Err(bad_format("unexpected EOF in COPY data"));
+            }
+            return Ok(false);
         }
+
         let count = i16::from_be_bytes([self.buffer[0], self.buffer[1]]);
         if count == -1 {
             self.buffer.advance(2);
@@ -122,6 +124,7 @@ impl Tuples {
         if usize::try_from(count).ok() != Some(width) {
             return Err(bad_format(format!("row field count is {count}, expected {width}")));
         }
+
         let mut at = 2;
         let mut ends = Vec::with_capacity(width);
         for _ in 0..width {
@@ -136,9 +139,11 @@ impl Tuples {
             check_length(at)?;
             ends.push((length, at));
         }
+
         if self.buffer.len() < at {
             return self.request_more_input(at);
         }
+
         let tuple = self.buffer.split_to(at).freeze();
         self.needed_bytes = 0;
         fields.extend(ends.into_iter().map(|(length, end)| length.map(|length| tuple.slice(end - length..end))));
@@ -162,23 +167,24 @@ mod tests {
 
     fn tuples(chunks: &[&[u8]], width: usize) -> Result<Vec<Vec<Option<Bytes>>>, String> {
         let mut tuples = Tuples::default();
-        let mut found = Vec::new();
+        let mut rows = Vec::new();
         let mut take = |tuples: &mut Tuples| {
             loop {
                 let mut fields = Vec::new();
                 if !tuples.next_tuple(width, &mut fields).map_err(|error| error.message.clone())? {
                     return Ok::<_, String>(());
                 }
-                found.push(fields);
+                rows.push(fields);
             }
         };
+
         for chunk in chunks {
             tuples.feed(&Bytes::copy_from_slice(chunk));
             take(&mut tuples)?;
         }
         tuples.finish();
         take(&mut tuples)?;
-        Ok(found)
+        Ok(rows)
     }
 
     fn file(rows: &[u8]) -> Vec<u8> {

@@ -83,6 +83,7 @@ impl Graph {
             multi: false,
         };
         let mut linked = Index::new(&options).map_err(|error| error.to_string())?;
+
         #[allow(unsafe_code)]
         // SAFETY: USearch passes two vectors of the index's dimensions and scalar kind, valid during the call.
         let distance = move |left: *const u8, right: *const u8| unsafe {
@@ -90,16 +91,15 @@ impl Graph {
         };
         linked.change_metric::<u8>(Box::new(distance));
         linked.reserve_capacity_and_threads(FIRST_CAPACITY, MAX_SEARCHES).map_err(|error| error.to_string())?;
-        let (unlinked, keys, nodes, places) = Default::default();
-        let centre = vec![0.0; space.index.dimensions as usize];
+
         Ok(Graph {
             space,
             linked_index: linked,
-            unlinked_nodes: unlinked,
-            centre,
-            keys,
-            node_by_hash: nodes,
-            entry_positions: places,
+            unlinked_nodes: Vec::new(),
+            centre: vec![0.0; space.index.dimensions as usize],
+            keys: Vec::new(),
+            node_by_hash: Default::default(),
+            entry_positions: Default::default(),
             key_bytes: 0,
             live_nodes: 0,
         })
@@ -114,19 +114,26 @@ impl Graph {
         let Some((point, coordinates)) = self.space.point(vector).zip(self.space.coordinates(vector)) else {
             return Ok(None);
         };
+
         let number = self.keys.len();
         self.node_by_hash.insert(hash, number);
         self.keys.push(Vec::with_capacity(1));
+
         let weight = 1.0 / self.keys.len() as f32;
-        self.centre.iter_mut().zip(&coordinates).for_each(|(mean, coordinate)| *mean += (coordinate - *mean) * weight);
+        for (mean, coordinate) in self.centre.iter_mut().zip(&coordinates) {
+            *mean += (coordinate - *mean) * weight;
+        }
+
         self.unlinked_nodes.push(UnlinkedNode { number, point, coordinates });
-        self.link_least_central().map(|()| Some(number))
+        self.link_least_central()?;
+        Ok(Some(number))
     }
 
     fn link_least_central(&mut self) -> Result<(), String> {
         if self.unlinked_nodes.len() <= UNLINKED_NODES {
             return Ok(());
         }
+
         // Zero counts as central in any case, because the mean is misleading while sorted data is loaded.
         let offset = |node: &UnlinkedNode| {
             if node.coordinates.iter().all(|coordinate| *coordinate == 0.0) {
@@ -138,6 +145,7 @@ impl Graph {
         let offsets = self.unlinked_nodes.iter().map(offset).enumerate();
         let farthest = offsets.max_by(|left, right| left.1.total_cmp(&right.1)).map_or(0, |(at, _)| at);
         let node = self.unlinked_nodes.swap_remove(farthest);
+
         if self.linked_index.size() >= self.linked_index.capacity() {
             let capacity = 2 * self.linked_index.capacity();
             self.linked_index
@@ -154,11 +162,11 @@ impl Graph {
         breadth: usize,
         test: Option<&dyn Fn(usize) -> bool>,
     ) -> Result<Vec<Neighbour>, String> {
-        let found = match test {
+        let matches = match test {
             Some(test) => self.linked_index.filtered_search(query, breadth, |node| test(node as usize)),
             None => self.linked_index.search(query, breadth),
         };
-        found.map(to_neighbours).map_err(|error| error.to_string())
+        matches.map(to_neighbours).map_err(|error| error.to_string())
     }
 
     /// Returns at least the `result_count` nearest linked nodes that pass `test`, by comparing all of them.
@@ -170,11 +178,11 @@ impl Graph {
     ) -> Result<Vec<Neighbour>, String> {
         let mut ranked = result_count;
         while ranked <= MAX_RANKED {
-            let mut found =
+            let mut neighbours =
                 self.linked_index.exact_search(query, ranked).map(to_neighbours).map_err(|error| error.to_string())?;
-            found.retain(|(_, node)| test(*node));
-            if found.len() >= result_count || ranked >= self.linked_index.size() {
-                return Ok(found);
+            neighbours.retain(|(_, node)| test(*node));
+            if neighbours.len() >= result_count || ranked >= self.linked_index.size() {
+                return Ok(neighbours);
             }
             ranked *= 4;
         }
@@ -212,9 +220,9 @@ fn to_neighbours(found: usearch::ffi::Matches) -> Vec<Neighbour> {
 impl VectorGraph for Graph {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         self.remove(key);
-        let Some(node) = value.and_then(vector_in).map_or(Ok(None), |vector| self.find_or_add_node(vector))? else {
-            return Ok(());
-        };
+        let Some(vector) = value.and_then(vector_in) else { return Ok(()) };
+        let Some(node) = self.find_or_add_node(vector)? else { return Ok(()) };
+
         let key = Bytes::copy_from_slice(key);
         let keys = &mut self.keys[node];
         self.live_nodes += usize::from(keys.is_empty());
@@ -230,11 +238,13 @@ impl VectorGraph for Graph {
             self.keys.get(node).into_iter().flatten().filter(move |key| accepts.is_none_or(|test| test(&key[..])))
         };
         let has_keys = |node: usize| keys_at(node).next().is_some();
+
         // USearch gives a node fewer links than pgvector does. To reach its recall, keep 1.5 times the candidates.
         let breadth = search.breadth.saturating_add(search.breadth / 2);
         let count = search.count as usize;
         let breadth = breadth.max(search.count) as usize;
         let mut result_count = 2 * count + SPARE_ENTRIES;
+
         let mut nodes = if breadth > MAX_BREADTH {
             self.search_exact(&query, result_count, &has_keys)?
         } else if accepts.is_some() || self.live_nodes < self.keys.len() {
@@ -242,18 +252,23 @@ impl VectorGraph for Graph {
         } else {
             self.search_approximate(&query, breadth, None)?
         };
+
         nodes.extend(self.unlinked_nodes.iter().map(|node| (self.space.distance(&node.point, &query), node.number)));
         nodes.sort_by(|left, right| left.0.total_cmp(&right.0));
-        let mut found = Vec::new();
+
+        let mut results = Vec::new();
         for (_, node) in nodes {
             let keys = Vec::from_iter(keys_at(node).take(count.min(result_count)));
             if !keys.is_empty() {
                 result_count -= keys.len();
-                found.push((keys, self.value_at(node)?));
+                results.push((keys, self.value_at(node)?));
             }
         }
-        for (keys, value) in &found {
-            keys.iter().for_each(|key| offer(&key[..], &value[..]));
+
+        for (keys, value) in &results {
+            for key in keys {
+                offer(&key[..], &value[..]);
+            }
         }
         Ok(())
     }
@@ -311,14 +326,16 @@ mod tests {
     fn search(graph: &Graph, entry: &[u8], count: u32, breadth: u32) -> Vec<Bytes> {
         let query = Bytes::copy_from_slice(vector_in(entry).unwrap());
         let point = graph.space.point(&query).unwrap();
-        let mut found = Vec::new();
+
+        let mut results = Vec::new();
         let mut offer = |key: &[u8], value: &[u8]| {
             let distance = graph.space.exact_distance(vector_in(value).unwrap(), &point).unwrap();
-            found.push((distance, Bytes::copy_from_slice(key)));
+            results.push((distance, Bytes::copy_from_slice(key)));
         };
+
         graph.search(&NearestSearch { query, count, breadth, ..Default::default() }, None, &mut offer).unwrap();
-        found.sort_by(|left, right| left.0.total_cmp(&right.0));
-        found.into_iter().take(count as usize).map(|(_, key)| key).collect()
+        results.sort_by(|left, right| left.0.total_cmp(&right.0));
+        results.into_iter().take(count as usize).map(|(_, key)| key).collect()
     }
 
     fn nearest(graph: &Graph, entry: &[u8], count: u32) -> Vec<Bytes> {
@@ -345,6 +362,7 @@ mod tests {
                 let value = if row < 1000 { duplicate.clone() } else { scattered(row) };
                 graph.set(&row.to_be_bytes(), Some(&value[..])).unwrap();
             }
+
             let is_found = |row: &u32| nearest(&graph, &scattered(*row), 1)[0][..] == row.to_be_bytes();
             assert!((1000..2000).filter(is_found).count() >= 990, "{metric:?}");
             assert_eq!(nearest(&graph, &duplicate, 1000).len(), 1000);

@@ -28,6 +28,7 @@ pub(crate) fn sum_of<T: Copy>(left: &[T], right: &[T], term: impl Fn(T, T) -> f3
     if left.is_empty() {
         return rest;
     }
+
     let mut lanes = [0.0_f32; LANES];
     for (left, right) in left.iter().zip(right) {
         for ((lane, a), b) in lanes.iter_mut().zip(left).zip(right) {

@@ -115,6 +115,7 @@ impl Space {
         let coordinates = self.coordinates(vector)?;
         let coded = coordinates.get(..self.code_count)?;
         let step = coded.iter().fold(0.0_f32, |most, coordinate| most.max(coordinate.abs())) / f32::from(i8::MAX);
+
         let mut codes = Vec::with_capacity(self.code_count);
         let mut squared_length = 0.0;
         let mut squared_error = 0.0_f32;
@@ -125,6 +126,7 @@ impl Space {
             squared_length += rounded * rounded;
             squared_error += (rounded - coordinate) * (rounded - coordinate);
         }
+
         let header = Header { factor, step, squared_length, squared_error: squared_error + squared_length * MIN_ERROR };
         Some([&Vec::from_iter(header.encode())[..], &codes[..], vector].concat())
     }
@@ -164,6 +166,7 @@ impl Space {
                 return if self.index.metric == Metric::InnerProduct { -product } else { squared };
             }
         }
+
         self.compare_vectors(self.vector(left), a.factor, self.vector(right), b.factor)
     }
 
@@ -174,6 +177,7 @@ impl Space {
         let left = &left[LENGTH_BYTES..];
         let right = &right[LENGTH_BYTES..];
         let square = |difference: f32| difference * difference;
+
         let distance = match self.index.metric {
             Metric::L2 => sum(vector_type, left, right, |a, b| square(a - b)),
             // Between vectors of length 1, the Euclidean distance grows with the cosine distance.
@@ -185,6 +189,7 @@ impl Space {
                 1.0 - count_bits(left, right, |a, b| a & b) / count_bits(left, right, |a, b| a | b).max(1.0)
             }
         };
+
         if distance.is_nan() { f32::MAX } else { distance.clamp(f32::MIN, f32::MAX) }
     }
 }

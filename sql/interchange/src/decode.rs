@@ -103,7 +103,9 @@ pub fn copy_lines<'a>(batch: &'a RecordBatch, targets: &'a [Target]) -> impl Ite
             && let Some(row) = rows.next()
         {
             for at in 0..targets.len() {
-                lines.extend((at > 0).then_some(b'\t'));
+                if at > 0 {
+                    lines.push(b'\t');
+                }
                 match formatter.cell(batch, row, at) {
                     Ok(Some(text)) => escape_field(text, &mut lines),
                     Ok(None) => lines.extend_from_slice(b"\\N"),
@@ -233,7 +235,9 @@ impl Formatter {
     ) -> SqlResult<()> {
         self.out.push(brackets[0]);
         for at in 0..count {
-            self.out.extend((at > 0).then_some(','));
+            if at > 0 {
+                self.out.push(',');
+            }
             item(self, at)?;
             if self.out.len() > MAX_TEXT_BYTES {
                 let message = format!("a nested value has more than {MAX_TEXT_BYTES} bytes");
@@ -269,12 +273,14 @@ impl Formatter {
         if let Some((elements, field)) = list_at(array, row).zip(element_field(array.data_type())) {
             return self.sequence(['[', ']'], elements.len(), |this, at| this.json_member(field, &elements, at));
         }
+
         if let DataType::Struct(fields) = array.data_type() {
             return self.sequence(['{', '}'], fields.len(), |this, at| {
                 this.put(format_args!("{}:", serde_json::Value::from(fields[at].name().as_str())));
                 this.json_member(&fields[at], array.as_struct().column(at), row)
             });
         }
+
         let entries = array.as_map().value(row);
         self.sequence(['{', '}'], entries.len(), |this, at| {
             let key = resolve(entries.column(0), at);
@@ -289,6 +295,7 @@ impl Formatter {
             self.put("null");
             return Ok(());
         };
+
         let data_type = array.data_type();
         let text = self.text_of(array, row, json_text_format(field))?;
         let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
@@ -376,6 +383,7 @@ impl Formatter {
                 array.as_primitive::<$arrow_type>().value(row)
             };
         }
+
         match array.data_type() {
             DataType::Date32 => self.date(value!(Date32Type).into())?,
             DataType::Date64 => self.date(value!(Date64Type).div_euclid(DAY_US / 1000))?,

@@ -65,6 +65,7 @@ fn field(name: &str, type_oid: u32, type_mod: i32) -> Field {
         _ if column_type.is_opaque() => DataType::Utf8,
         _ => data_type(column_type),
     };
+
     let extension = match type_oid {
         oid::UUID => Some("arrow.uuid"),
         oid::JSON | oid::JSONB => Some("arrow.json"),
@@ -122,6 +123,7 @@ impl Encoder {
         if batch.num_columns() != self.types.len() || forms.len() != self.types.len() {
             return Err(SqlError::internal("a batch does not have the columns of its result"));
         }
+
         self.batch(batch.num_rows(), |at, field| {
             let column = batch.column(at);
             let form = forms[at];
@@ -137,6 +139,7 @@ impl Encoder {
                     _ => Arc::clone(column),
                 });
             }
+
             let datums = (0..column.len()).map(|row| match datum_at(column, row)? {
                 Datum::Bytea(bytes) if form.is_opaque() => Ok(Datum::Other(bytes)),
                 datum => Ok(datum),
@@ -164,6 +167,7 @@ impl Encoder {
             let values = datums.map(|datum| values::value(&datum?, of)).collect::<SqlResult<_>>()?;
             return self.of_values(values, of.pg_type.oid(), field.data_type());
         }
+
         let mut builder = StringBuilder::new();
         let mut scratch = String::new();
         for datum in datums {
@@ -201,6 +205,7 @@ impl Encoder {
                 })
             };
         }
+
         match to {
             DataType::Boolean => Ok(Arc::new(cells!(Value::Bool(v) => *v).collect::<SqlResult<BooleanArray>>()?)),
             DataType::Int16 => primitive::<Int16Type>(cells!(Value::Int2(v) => *v), to),
@@ -253,6 +258,7 @@ impl Encoder {
             lengths.push(cells.len());
             elements.extend(cells.into_iter().map(|cell| cell.unwrap_or(Value::Null)));
         }
+
         let elements = self.of_values(elements, element_oid, element.data_type())?;
         let list =
             ListArray::try_new(Arc::clone(element), OffsetBuffer::from_lengths(lengths), elements, Some(validity));
@@ -272,11 +278,14 @@ fn padded(texts: &StringArray, width: u32) -> ArrayRef {
     let mut builder = StringBuilder::new();
     let mut scratch = String::new();
     for text in texts {
-        builder.append_option(text.map(|text| {
-            text.clone_into(&mut scratch);
-            scratch.extend(std::iter::repeat_n(' ', (width as usize).saturating_sub(text.chars().count())));
-            &scratch
-        }));
+        let Some(text) = text else {
+            builder.append_null();
+            continue;
+        };
+
+        text.clone_into(&mut scratch);
+        scratch.extend(std::iter::repeat_n(' ', (width as usize).saturating_sub(text.chars().count())));
+        builder.append_value(&scratch);
     }
     Arc::new(builder.finish())
 }

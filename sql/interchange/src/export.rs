@@ -208,6 +208,7 @@ impl Export {
                 .with_detail(format!("It has the file \"{name}\"."))
                 .with_hint("An export needs a new or empty folder."))
         };
+
         check_empty(location.list().await?)?;
         location.put(&marker, "FlareDB has not finished this export. Its files lack rows.\n".into()).await?;
         check_empty(location.list().await?)?;
@@ -251,6 +252,7 @@ impl Export {
         if !self.writer.is_empty() || self.parts.is_empty() {
             self.parts.push(self.writer.store_part().await?);
         }
+
         let location = &self.writer.location;
         let mut renames = Vec::new();
         for (part, name) in self.parts.iter_mut().zip((1..).map(final_name)).filter(|(part, name)| part.name != *name) {
@@ -261,6 +263,8 @@ impl Export {
         }
         stream::iter(renames).buffer_unordered(CONCURRENT_RENAMES).try_collect::<()>().await?;
         self.delete_files(false).await?;
+
+        // The marker is deleted last, so that an import rejects the folder until the manifest is there.
         let manifest = serde_json::to_vec_pretty(&Manifest { parts: self.parts.clone() }).map_err(io_error)?;
         self.writer.location.put(MANIFEST, manifest.into()).await?;
         self.delete_marker().await?;

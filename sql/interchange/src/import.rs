@@ -53,6 +53,7 @@ async fn list_folder(location: &Location) -> SqlResult<Vec<ObjectMeta>> {
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .with_detail("Its COPY is still running, or has failed."));
     }
+
     // The manifest is not looked up in the listing, which may have been made while the export ended.
     let manifest = match location.store.get(&location.file(MANIFEST)).await {
         Err(object_store::Error::NotFound { .. }) => {
@@ -62,18 +63,20 @@ async fn list_folder(location: &Location) -> SqlResult<Vec<ObjectMeta>> {
             });
             return Ok(files);
         }
-        found => found.map_err(io_error)?.bytes().await.map_err(io_error)?,
+        response => response.map_err(io_error)?.bytes().await.map_err(io_error)?,
     };
+
     let damage = |detail: String| {
         SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, format!("the export at \"{}\" is damaged", location.url))
             .with_detail(detail)
     };
     let Manifest { parts } =
         serde_json::from_slice(&manifest).map_err(|error| damage(format!("{MANIFEST}: {error}")))?;
+
     let listed = |part: &PartFile| {
         let path = location.file(&part.name);
-        let found = files.binary_search_by(|file| file.location.cmp(&path)).ok().map(|at| files[at].clone());
-        let whole = found.filter(|file| file.size == part.bytes.unsigned_abs());
+        let listed_file = files.binary_search_by(|file| file.location.cmp(&path)).ok().map(|at| files[at].clone());
+        let whole = listed_file.filter(|file| file.size == part.bytes.unsigned_abs());
         whole.ok_or_else(|| damage(format!("The file \"{}\" is missing or has another size.", part.name)))
     };
     parts.iter().map(listed).collect()

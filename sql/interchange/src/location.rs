@@ -59,10 +59,12 @@ impl Location {
         if url.query().is_some() || url.fragment().is_some() || url.password().is_some() {
             return Err(bad_url("a URL for COPY has no password, query or fragment"));
         }
+
         if url.scheme() != "file" {
             let (store, path) = open_bucket(place)?;
             return Ok(Location { url: place.to_owned(), store: store.into(), path, directory: None });
         }
+
         let directory = url.to_file_path().map_err(|()| bad_url("the URL of a file begins with file:///"))?;
         let store = Arc::new(LocalFileSystem::new());
         let path = Path::from_url_path(url.path()).map_err(bad_url)?;

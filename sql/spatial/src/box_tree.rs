@@ -22,10 +22,12 @@ impl<'a> BoxTree<'a> {
         if items.len() <= leaf_items {
             return BoxTree { bounds, items, children: Vec::new() };
         }
+
         let width = |axis: &usize| bounds.max[*axis] - bounds.min[*axis];
         let axis = (0..3_usize).max_by(|one, other| width(one).total_cmp(&width(other))).unwrap_or(0);
         let middle = items.len() / 2;
         items.select_nth_unstable_by(middle, |one, other| one.0.min[axis].total_cmp(&other.0.min[axis]));
+
         let (low, high) = items.split_at_mut(middle);
         BoxTree { bounds, items: &[], children: vec![BoxTree::new(low, leaf_items), BoxTree::new(high, leaf_items)] }
     }
@@ -46,6 +48,7 @@ impl ClosestPairSearch<'_> {
         if one.bounds.distance(other.bounds, 3) > self.best.0 {
             return;
         }
+
         let mut pairs = match (&one.children[..], &other.children[..]) {
             ([low, high], others) if others.is_empty() || one.diagonal() > other.diagonal() => {
                 [(low, other), (high, other)]
@@ -53,6 +56,7 @@ impl ClosestPairSearch<'_> {
             (_, [low, high]) => [(one, low), (one, high)],
             _ => return self.visit_leaves(one.items, other.items),
         };
+
         if pairs[1].0.bounds.distance(pairs[1].1.bounds, 3) < pairs[0].0.bounds.distance(pairs[0].1.bounds, 3) {
             pairs.swap(0, 1);
         }
@@ -62,12 +66,13 @@ impl ClosestPairSearch<'_> {
     }
 
     fn visit_leaves(&mut self, one: &[Item], other: &[Item]) {
-        for &(own_bounds, own) in one {
+        for &(one_bounds, one_place) in one {
             for &(bounds, place) in other {
-                if own_bounds.distance(bounds, 3) > self.best.0 {
+                if one_bounds.distance(bounds, 3) > self.best.0 {
                     continue;
                 }
-                let candidate = ((self.distance)(own, place), [own, place]);
+
+                let candidate = ((self.distance)(one_place, place), [one_place, place]);
                 if candidate < self.best {
                     self.best = candidate;
                 }
@@ -80,12 +85,14 @@ impl ClosestPairSearch<'_> {
 /// a set is empty. The `distance` of two items must be at least that of their boxes.
 pub(crate) fn closest_pair(boxes: [Vec<Bounds>; 2], distance: &dyn Fn(usize, usize) -> f64) -> Option<[usize; 2]> {
     let [mut one, mut other] = boxes.map(|set| Vec::<Item>::from_iter(set.into_iter().zip(0_usize..)));
+
     // Beside a small set, a hierarchy costs more to build than it saves.
     let leaf_items = match one.len().min(other.len()) {
         0 => return None,
         1..=LEAF_ITEMS => usize::MAX,
         _ => LEAF_ITEMS,
     };
+
     let mut search = ClosestPairSearch { distance, best: (f64::INFINITY, [0, 0]) };
     search.visit(&BoxTree::new(&mut one, leaf_items), &BoxTree::new(&mut other, leaf_items));
     Some(search.best.1)

@@ -80,9 +80,11 @@ impl BufferStyle {
             let next = walk[(at + 1) % walk.len()];
             let before = normal(corner - previous);
             let after = normal(next - corner);
+
             let cross = before.x * after.y - before.y * after.x;
             let dot = before.x * after.x + before.y * after.y;
             let turn = if previous == next || (cross == 0.0 && dot < 0.0) { PI } else { cross.atan2(dot) };
+
             let is_end = is_line && at % (walk.len() / 2) == 0;
             let ahead = Coord { x: -before.y, y: before.x };
             let arc = match self.end_cap {
@@ -96,6 +98,7 @@ impl BufferStyle {
                     Some(angles.map(|angle| before * angle.cos() + ahead * angle.sin()).collect())
                 }
             };
+
             let fan = arc.map(|arc| [Coord::zero(), before].into_iter().chain(arc).chain([after]));
             pieces.extend(fan.map(|fan| fan.map(|offset| (corner + offset).into()).collect()));
             pieces.push([corner, corner + after, next + after, next].map(Into::into).to_vec());
@@ -106,6 +109,7 @@ impl BufferStyle {
 /// Returns the polygons within `radius` of a geometry. A negative radius shrinks polygons.
 pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     Geometry::new(Shape::Point(Some(Position::xy(radius, 0.0)))).check_limits()?;
+
     let components = PlanarComponents::of(&geometry.shape);
     let mut pieces = Vec::new();
     if radius > 0.0 {
@@ -114,17 +118,22 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
             let ring = ring.iter().chain(ring.first()).map(|[x, y]| Position::xy(*x, *y));
             return Ok(geometry.with_flat(Shape::Polygon(vec![ring.collect()])));
         }
-        pieces.iter_mut().for_each(|ring| ring.reverse());
+        for ring in &mut pieces {
+            ring.reverse();
+        }
+
         for line in &components.lines {
             let forth = &line.0[..line.0.len() - 1];
             let back = Vec::from_iter(line.0[1..].iter().rev().copied());
             if line.is_closed() && forth.len() > 2 {
-                [forth, &back].into_iter().for_each(|walk| style.add_strip(walk, false, radius, &mut pieces))
+                style.add_strip(forth, false, radius, &mut pieces);
+                style.add_strip(&back, false, radius, &mut pieces);
             } else {
-                style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces)
+                style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces);
             }
         }
     }
+
     for ring in components.rings().filter(|_| radius != 0.0) {
         let mut walk = ring.0[1..].to_vec();
         if radius < 0.0 {
@@ -132,9 +141,11 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
         }
         style.add_strip(&walk, false, radius.abs(), &mut pieces);
     }
+
     if pieces.iter().flatten().flatten().any(|coordinate| !coordinate.is_finite()) {
         return Err(unsupported("a buffer of segments as short as these"));
     }
+
     let operation = if radius < 0.0 { OverlayOperation::Difference } else { OverlayOperation::Union };
     let polygons = overlay_areas(&[contours(&components), pieces], operation, FillRule::NonZero, false);
     Ok(geometry.with_flat(Shape::simplest(polygons, Kind::Polygon)))
@@ -145,17 +156,20 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
 pub fn buffer_on_globe(geography: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     const ZONE_DEGREES: f64 = 6.0;
     const POLAR_LATITUDE: f64 = 70.0;
+
     let Some(bounds) = sphere::bounds(&geography.shape) else { return buffer(geography, radius, style) };
     let centre = sphere::position_of(std::array::from_fn(|axis| bounds.min[axis].midpoint(bounds.max[axis])));
     if crate::Bounds::at(bounds.min).distance(crate::Bounds::at(bounds.max), 3) > ZONE_DEGREES.to_radians() {
         return Err(unsupported("ST_Buffer of a geography that is wider than 6 degrees"));
     }
+
     let plane = match centre.y {
         north if north > POLAR_LATITUDE => "+proj=laea +lat_0=90 +lon_0=-40 +ellps=WGS84".to_owned(),
         south if south < -POLAR_LATITUDE => "+proj=laea +lat_0=-90 +lon_0=0 +ellps=WGS84".to_owned(),
         _ => format!("+proj=utm +zone={} +ellps=WGS84", ((centre.x + 180.0) / ZONE_DEGREES).floor().min(59.0) + 1.0),
     };
-    let own = reference::proj_text(geography.srid)?;
-    let projected = reference::reproject(geography.clone(), own, &plane)?;
-    reference::reproject(buffer(&projected, radius, style)?, &plane, own)
+
+    let globe = reference::proj_text(geography.srid)?;
+    let projected = reference::reproject(geography.clone(), globe, &plane)?;
+    reference::reproject(buffer(&projected, radius, style)?, &plane, globe)
 }

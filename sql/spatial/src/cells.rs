@@ -222,14 +222,15 @@ impl Cell {
     fn bounds(self) -> Bounds {
         let axes = self.space.axes();
         let top = usize::from(self.space.top_level());
-        let mut own = Bounds::default();
+        let mut bounds = Bounds::default();
         for axis in 0..axes {
             let first = gather_bits(self.corner >> (axes - 1 - axis), axes);
             let start = (first as f64 - (1_u64 << (top - 1)) as f64) * self.space.step();
-            own.min[axis] = if first == 0 { f64::NEG_INFINITY } else { start };
-            own.max[axis] = if (first + (1 << self.level)) >> top > 0 { f64::INFINITY } else { start + self.width() };
+            bounds.min[axis] = if first == 0 { f64::NEG_INFINITY } else { start };
+            bounds.max[axis] =
+                if (first + (1 << self.level)) >> top > 0 { f64::INFINITY } else { start + self.width() };
         }
-        own
+        bounds
     }
 }
 

@@ -10,23 +10,24 @@ use crate::{
 /// Implements `ST_Collect`. Returns `None` for no members. Fails for mixed SRIDs or axes.
 pub fn collect(members: Vec<Geometry>) -> Result<Option<Geometry>> {
     let Some(first) = members.first() else { return Ok(None) };
-    members.iter().try_for_each(|member| first.check_same_srid(member))?;
+    for member in &members {
+        first.check_same_srid(member)?;
+    }
     if members.iter().any(|member| member.axes != first.axes) {
         return Err(invalid("Cannot ST_Collect geometries with differing dimensionality."));
     }
+
     let srid = first.srid;
     let axes = first.axes;
-    Ok(Some(Geometry {
-        srid,
-        axes,
-        shape: Shape::collection(members.into_iter().map(|member| member.shape).collect()),
-    }))
+    let shape = Shape::collection(members.into_iter().map(|member| member.shape).collect());
+    Ok(Some(Geometry { srid, axes, shape }))
 }
 
 /// Implements `ST_MakeLine`: joins points and lines, and ignores other shapes. Returns `None` if there are none.
 pub fn make_line(mut members: Vec<Geometry>) -> Result<Option<Geometry>> {
     members.retain(|member| matches!(member.shape.kind(), Kind::Point | Kind::MultiPoint | Kind::LineString));
     let Some(first) = members.first() else { return Ok(None) };
+
     let mut line = Vec::new();
     let mut axes = Axes::XY;
     for member in &members {
@@ -66,6 +67,7 @@ pub fn extract(shape: Shape, code: i32) -> Result<Shape> {
     };
     let kind =
         kind.ok_or_else(|| invalid("ST_CollectionExtract: only point, linestring and polygon may be extracted"))?;
+
     let is_wanted = |part: &&Shape| part.kind() == kind && !part.is_empty();
     Ok(match &shape {
         Shape::Multi(_, members) if code == 0 && members.is_empty() => shape,
@@ -85,6 +87,7 @@ pub fn dump(shape: &Shape, to_points: bool) -> Vec<(Vec<i32>, Shape)> {
     };
     let points =
         |path: &[Position]| (1..).zip(path).map(|(number, at)| (vec![number], Shape::Point(Some(*at)))).collect();
+
     match shape {
         _ if shape.is_empty() => Vec::new(),
         Shape::Multi(_, members) => numbered(members.clone()),
@@ -143,7 +146,9 @@ fn drop_collapsed(shape: &mut Shape) {
         Shape::Polygon(rings) if rings.first().is_some_and(|shell| shell.len() < 4) => rings.clear(),
         Shape::Polygon(rings) => rings.retain(|ring| ring.len() >= 4),
         Shape::Multi(_, members) => {
-            members.iter_mut().for_each(drop_collapsed);
+            for member in members.iter_mut() {
+                drop_collapsed(member);
+            }
             members.retain(|member| !member.is_empty());
         }
         _ => {}
@@ -159,7 +164,11 @@ pub fn snap_to_grid(shape: &mut Shape, origin: [f64; 2], size: [f64; 2]) {
             coordinate
         }
     };
-    shape.each_position(|at| (at.x, at.y) = (snap(at.x, 0), snap(at.y, 1)));
+
+    shape.each_position(|position| {
+        position.x = snap(position.x, 0);
+        position.y = snap(position.y, 1);
+    });
     shape.each_line(Vec::dedup);
     drop_collapsed(shape);
 }
@@ -169,12 +178,14 @@ pub fn simplify(mut shape: Shape, tolerance: f64) -> Option<Shape> {
     if shape.is_empty() {
         return Some(shape);
     }
+
     shape.each_line(|line| {
         linear::simplify(line, tolerance);
         if line.len() == 2 && shape::is_closed(line) {
             line.clear();
         }
     });
+
     drop_collapsed(&mut shape);
     Some(shape).filter(|shape| !shape.is_empty())
 }
@@ -194,6 +205,7 @@ fn hull_corners(shape: &Shape) -> Vec<Position> {
     let mut sorted = Vec::from_iter(shape.positions());
     sorted.sort_by(|one, other| (one.y + 0.0).total_cmp(&(other.y + 0.0)).then(one.x.total_cmp(&other.x)));
     sorted.dedup_by_key(|at| (at.x, at.y));
+
     let chain = |vertices: &mut dyn Iterator<Item = &Position>| {
         let mut chain = Vec::<Position>::new();
         for next in vertices {
@@ -207,6 +219,7 @@ fn hull_corners(shape: &Shape) -> Vec<Position> {
         chain.pop();
         chain
     };
+
     if sorted.len() < 2 { sorted } else { [chain(&mut sorted.iter()), chain(&mut sorted.iter().rev())].concat() }
 }
 
@@ -231,11 +244,13 @@ fn smallest_circle(points: &[Position]) -> (Position, f64) {
         if !is_outside(a, circle) {
             continue;
         }
+
         circle = (a, 0.0);
         for (inner, b) in points[..outer].iter().copied().enumerate() {
             if !is_outside(b, circle) {
                 continue;
             }
+
             circle = (a.towards(b, 0.5), a.distance(b) / 2.0);
             for c in &points[..inner] {
                 if is_outside(*c, circle) {
@@ -258,6 +273,7 @@ pub fn bounding_circle(geometry: &Geometry, quarter_segments: i32) -> Result<Geo
     if !(1..=MAX_QUARTER_SEGMENTS).contains(&quarter_segments) {
         return Err(invalid(format!("a quarter circle has 1 to {MAX_QUARTER_SEGMENTS} segments")));
     }
+
     // Corners in their order would make the search cubic.
     let mut corners = Vec::from_iter((0_u32..).map(u32::reverse_bits).zip(hull_corners(&geometry.shape)));
     corners.sort_by_key(|(order, _)| *order);
@@ -265,6 +281,7 @@ pub fn bounding_circle(geometry: &Geometry, quarter_segments: i32) -> Result<Geo
     if corners.len() < 2 {
         return Ok(geometry.with_flat(Shape::Point(corners.first().copied())));
     }
+
     let count = 4 * quarter_segments;
     let (centre, radius) = smallest_circle(&corners);
     let step = std::f64::consts::TAU / f64::from(count);

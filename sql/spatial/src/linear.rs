@@ -25,12 +25,13 @@ pub fn interpolate(line: &[Position], fraction: f64) -> Result<Option<Position>>
     if !(0.0..=1.0).contains(&fraction) {
         return Err(invalid("a fraction of a line must be between 0 and 1"));
     }
+
     let stations = stations(line);
-    let wanted = fraction * stations[stations.len() - 1];
-    Ok(match stations.partition_point(|station| *station < wanted) {
+    let distance = fraction * stations[stations.len() - 1];
+    Ok(match stations.partition_point(|station| *station < distance) {
         _ if fraction == 1.0 => line.last().copied(),
         0 => line.first().copied(),
-        at => Some(line[at - 1].towards(line[at], (wanted - stations[at - 1]) / (stations[at] - stations[at - 1]))),
+        at => Some(line[at - 1].towards(line[at], (distance - stations[at - 1]) / (stations[at] - stations[at - 1]))),
     })
 }
 
@@ -48,10 +49,11 @@ pub fn locate(line: &[Position], point: Position) -> Option<f64> {
 pub fn substring(line: &[Position], from: f64, to: f64) -> Result<Shape> {
     let start = interpolate(line, from)?;
     let end = interpolate(line, to)?;
-    let stations = stations(line);
     if from > to {
         return Err(invalid("2nd arg must be smaller then 3rd arg"));
     }
+
+    let stations = stations(line);
     let length = stations[stations.len() - 1];
     let inner = line.iter().zip(&stations).filter(|(_, station)| from * length < **station && **station < to * length);
     let mut part = Vec::from_iter(start.into_iter().chain(inner.map(|(vertex, _)| *vertex)).chain(end));
@@ -65,6 +67,7 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     if longest.is_nan() || longest <= 0.0 || length / longest > MAX_POSITIONS {
         return Err(invalid(format!("ST_Segmentize: invalid max_distance {longest}")));
     }
+
     shape.each_line(|line| {
         let cut = |ends: &[Position]| {
             let from = ends[0];
@@ -80,17 +83,21 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
 /// Removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973). The ends stay.
 pub(crate) fn simplify(line: &mut Vec<Position>, tolerance: f64) {
     let Some(last) = line.len().checked_sub(1) else { return };
+
     let mut is_kept = vec![false; line.len()];
-    let mut open = vec![(0, last)];
-    while let Some((from, to)) = open.pop() {
-        (is_kept[from], is_kept[to]) = (true, true);
+    let mut pending_spans = vec![(0, last)];
+    while let Some((from, to)) = pending_spans.pop() {
+        is_kept[from] = true;
+        is_kept[to] = true;
+
         let chord = Line::new(coord(&line[from]), coord(&line[to]));
         let gaps = (from + 1..to).map(|at| (nearest_on(chord, coord(&line[at])).distance(line[at]), at));
         let farthest = gaps.reduce(|best, next| if next.0 > best.0 { next } else { best });
         if let Some((_, at)) = farthest.filter(|(gap, _)| *gap > tolerance) {
-            open.extend([(from, at), (at, to)]);
+            pending_spans.extend([(from, at), (at, to)]);
         }
     }
+
     let mut is_kept = is_kept.into_iter();
     line.retain(|_| is_kept.next() == Some(true));
 }

@@ -23,6 +23,7 @@ impl Modifier {
         if srid > MAX_SRID {
             return Err(unsupported(format!("an SRID above {MAX_SRID} in a type modifier")));
         }
+
         let srid = if is_geography { reference::geography_srid(srid)? } else { srid.max(0) };
         let upper = name.trim().to_ascii_uppercase();
         for axes in [Axes::XY, Axes::XYZM, Axes::XYZ, Axes::XYM] {
@@ -63,7 +64,6 @@ impl Modifier {
 
     /// Fails unless the geometry has the modifier's kind, axes and SRID. One without an SRID gets the modifier's.
     pub fn fit(self, mut geometry: Geometry) -> Result<Geometry> {
-        let own = geometry.shape.kind();
         if geometry.srid == 0 {
             geometry.srid = self.srid;
         }
@@ -73,15 +73,18 @@ impl Modifier {
                 geometry.srid, self.srid
             )));
         }
-        if let Some(kind) = self.kind.filter(|kind| *kind != own) {
-            let own = own.name();
-            let wanted = kind.name();
-            return Err(invalid(format!("Geometry type ({own}) does not match column type ({wanted})")));
+
+        let actual_kind = geometry.shape.kind();
+        if let Some(kind) = self.kind.filter(|kind| *kind != actual_kind) {
+            let actual = actual_kind.name();
+            let expected = kind.name();
+            return Err(invalid(format!("Geometry type ({actual}) does not match column type ({expected})")));
         }
-        for (axis, has, wanted) in
+
+        for (axis, is_in_geometry, is_in_column) in
             [("Z", geometry.axes.has_z, self.axes.has_z), ("M", geometry.axes.has_m, self.axes.has_m)]
         {
-            match (has, wanted) {
+            match (is_in_geometry, is_in_column) {
                 (true, false) => return Err(invalid(format!("Geometry has {axis} dimension but column does not"))),
                 (false, true) => return Err(invalid(format!("Column has {axis} dimension but geometry does not"))),
                 _ => {}

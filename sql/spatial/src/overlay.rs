@@ -61,11 +61,13 @@ pub(crate) fn overlay_areas(
     if operands.iter().all(Vec::is_empty) {
         return Vec::new();
     }
+
     let mut options = OverlayOptions::<f64, i64>::ogc();
     options.output_direction = ContourDirection::Clockwise;
     options.preserve_input_collinear = keeps_collinear;
     options.preserve_output_collinear = keeps_collinear;
     options.clean_result = false;
+
     let rule = match operation {
         OverlayOperation::Intersection => OverlayRule::Intersect,
         OverlayOperation::Union => OverlayRule::Union,
@@ -78,6 +80,7 @@ pub(crate) fn overlay_areas(
         options,
         Solver::default(),
     );
+
     let inputs = [0, 1].map(|axis| {
         let mut coordinates = Vec::from_iter(operands.iter().flatten().flatten().map(|vertex| vertex[axis]));
         coordinates.sort_by(f64::total_cmp);
@@ -89,6 +92,7 @@ pub(crate) fn overlay_areas(
         ring.dedup();
         ring
     };
+
     let polygons = overlay.overlay(rule, fill).into_iter().map(|rings| Vec::from_iter(rings.into_iter().map(ring)));
     let polygons = polygons.filter(|rings| rings.first().is_some_and(|shell| shell.len() > 3));
     polygons.map(|rings| Shape::Polygon(rings.into_iter().filter(|ring| ring.len() > 3).collect())).collect()
@@ -141,6 +145,7 @@ impl Noding {
     fn new(paths: &[Path]) -> Self {
         let numbered = paths.iter().enumerate().flat_map(|(at, path)| path.line.lines().map(move |line| (at, line)));
         let (owners, segments): (Vec<usize>, Vec<Line>) = numbered.unzip();
+
         let mut cuts = vec![Vec::new(); segments.len()];
         let mut nodes = BTreeMap::new();
         each_near_pair(&segments, |first, second| {
@@ -156,11 +161,13 @@ impl Noding {
                 Some(LineIntersection::SinglePoint { intersection, .. }) => vec![intersection],
                 None => return,
             };
+
             for (point, at) in points.into_iter().flat_map(|point| [(point, first), (point, second)]) {
                 cuts[at].push(point);
                 nodes.entry(key(point)).or_insert((point, BTreeSet::new())).1.insert(owners[at]);
             }
         });
+
         let mut pieces = Vec::new();
         for ((owner, segment), mut cuts) in owners.into_iter().zip(segments).zip(cuts) {
             cuts.retain(|cut| *cut != segment.start && *cut != segment.end);
@@ -185,6 +192,7 @@ struct Label {
 fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) -> (Vec<Shape>, Vec<Coord>) {
     let paths = Vec::from_iter(paths_of(&operands[0], 0).chain(paths_of(&operands[1], 1)));
     let Noding { pieces, nodes } = Noding::new(&paths);
+
     let mut labels = BTreeMap::<[PointKey; 2], [Label; 2]>::new();
     for (owner, piece) in &pieces {
         let (ends, is_reversed) = edge_key(*piece);
@@ -195,11 +203,13 @@ fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) 
             label.is_line = true
         }
     }
+
     let is_shared =
         |owners: &BTreeSet<usize>| (0..2).all(|operand| owners.iter().any(|at| paths[*at].operand == operand));
     let shared =
         nodes.iter().filter(|(_, (_, owners))| operation == OverlayOperation::Intersection && is_shared(owners));
     let mut isolated = BTreeMap::from_iter(shared.map(|(key, (point, _))| (*key, *point)));
+
     let mut lines = Vec::<Vec<Position>>::new();
     let mut previous = None;
     for (at, (owner, piece)) in pieces.iter().enumerate() {
@@ -208,14 +218,18 @@ fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) 
         if !labels.iter().any(|label| label.is_line) && !ends.iter().any(|end| nodes.contains_key(end)) {
             continue;
         }
+
         let middle = (piece.start + piece.end) / 2.0;
         let sides =
             [0, 1].map(|operand| labels[operand].sides.unwrap_or_else(|| [operands[operand].area_covers(middle); 2]));
         let is_by_area = (0..2).any(|side| operation.includes(sides.map(|sides| sides[side])));
         let is_included =
             operation.includes([0, 1].map(|operand| labels[operand].is_line || sides[operand] != [false; 2]));
+
         if is_included {
-            ends.iter().for_each(|end| _ = isolated.remove(end));
+            for end in &ends {
+                isolated.remove(end);
+            }
         }
         if is_included && !is_by_area {
             let continues =
@@ -243,15 +257,18 @@ fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result
     if one.axes.has_z {
         return Err(unsupported("an intersection, union or difference of geometries with Z"));
     }
+
     let operands = [PlanarComponents::of(&one.shape), PlanarComponents::of(other)];
     let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
     let has_lines =
         operation == OverlayOperation::Intersection || operands.iter().any(|components| !components.lines.is_empty());
     let (lines, mut points) = if has_lines { overlay_lines(&operands, operation) } else { Default::default() };
+
     points.extend(overlay_points(&operands, operation));
     points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
     points.dedup();
     let points = points.into_iter().map(|point| Shape::Point(Some(position(point))));
+
     let dimension = match operation {
         OverlayOperation::Intersection => one.shape.dimension().min(other.dimension()),
         OverlayOperation::Difference => one.shape.dimension(),
@@ -284,6 +301,7 @@ pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
     if planar::invalidity(&geometry.shape).is_none() {
         return Ok(geometry.clone());
     }
+
     let components = PlanarComponents::of(&geometry.shape);
     let pieces = Noding::new(&Vec::from_iter(paths_of(&components, 0))).pieces;
     let is_repairable = matches!(geometry.shape.kind(), Kind::Polygon | Kind::MultiPolygon)
@@ -293,12 +311,14 @@ pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
     if !is_repairable {
         return Err(unsupported("ST_MakeValid of this geometry"));
     }
+
     let polygons =
         overlay_areas(&[contours(&components), Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true);
-    Ok(geometry.with_flat(match geometry.shape {
+    let shape = match geometry.shape {
         Shape::Multi(kind, _) => Shape::Multi(kind, polygons),
         _ => Shape::simplest(polygons, Kind::Polygon),
-    }))
+    };
+    Ok(geometry.with_flat(shape))
 }
 
 /// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary.
@@ -314,10 +334,11 @@ pub fn is_simple(shape: &Shape) -> bool {
             let noding = Noding::new(&Vec::from_iter(paths_of(&components, 0)));
             let mut degrees = BTreeMap::<(PointKey, usize), usize>::new();
             for (owner, piece) in &noding.pieces {
-                [piece.start, piece.end]
-                    .into_iter()
-                    .for_each(|end| *degrees.entry((key(end), *owner)).or_default() += 1);
+                for end in [piece.start, piece.end] {
+                    *degrees.entry((key(end), *owner)).or_default() += 1;
+                }
             }
+
             let is_end = |point: PointKey, owner: usize| degrees.get(&(point, owner)) == Some(&1);
             let edges = BTreeSet::from_iter(noding.pieces.iter().map(|(_, piece)| edge_key(*piece).0));
             edges.len() == noding.pieces.len()

@@ -104,7 +104,8 @@ pub(crate) fn nearest_on(segment: Line, point: Coord) -> Position {
 }
 
 fn nearest_of_segments(one: Line, other: Line) -> [Position; 2] {
-    match one.intersects(&other).then(|| line_intersection(one, other)).flatten() {
+    let crossing = if one.intersects(&other) { line_intersection(one, other) } else { None };
+    match crossing {
         Some(LineIntersection::SinglePoint { intersection, .. }) => [position(intersection); 2],
         Some(LineIntersection::Collinear { intersection }) => [position(intersection.start); 2],
         None => {
@@ -124,19 +125,21 @@ pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     if let (Shape::Point(one), Shape::Point(other)) = (one, other) {
         return Some([(*one)?, (*other)?]);
     }
+
     let one = PlanarComponents::of(one);
     let other = PlanarComponents::of(other);
     if let Some(inside) = one.start_inside(&other).or_else(|| other.start_inside(&one)) {
         return Some([position(inside); 2]);
     }
+
     let segments = one.segments();
     let others = other.segments();
     let boxes = [&segments, &others].map(|set| Vec::from_iter(set.iter().copied().map(segment_bounds)));
-    let distance = |own: usize, place: usize| {
-        let [from, to] = nearest_of_segments(segments[own], others[place]);
+    let distance = |at: usize, place: usize| {
+        let [from, to] = nearest_of_segments(segments[at], others[place]);
         from.distance(to)
     };
-    box_tree::closest_pair(boxes, &distance).map(|[own, place]| nearest_of_segments(segments[own], others[place]))
+    box_tree::closest_pair(boxes, &distance).map(|[at, place]| nearest_of_segments(segments[at], others[place]))
 }
 
 fn segment_bounds(segment: Line) -> Bounds {
@@ -153,18 +156,22 @@ pub fn intersects(one: &Shape, other: &Shape) -> bool {
     if !one.bounds().zip(other.bounds()).is_some_and(|(one, other)| one.overlaps(other, 2)) {
         return false;
     }
+
     let one = PlanarComponents::of(one);
     let other = PlanarComponents::of(other);
     if one.start_inside(&other).or_else(|| other.start_inside(&one)).is_some() {
         return true;
     }
-    let own = one.segments();
-    let mut is_met = false;
-    let all = [&own[..], &other.segments()].concat();
+
+    let first_segments = one.segments();
+    let mut has_common_point = false;
+    let all = [&first_segments[..], &other.segments()].concat();
     each_near_pair(&all, |first, second| {
-        is_met = is_met || ((first < own.len()) != (second < own.len()) && all[first].intersects(&all[second]));
+        has_common_point = has_common_point
+            || ((first < first_segments.len()) != (second < first_segments.len())
+                && all[first].intersects(&all[second]));
     });
-    is_met
+    has_common_point
 }
 
 /// Calls `visit` with the places of each two segments whose boxes overlap, the lower place first.
@@ -245,6 +252,7 @@ impl SpatialPredicate {
         let Some((outer, inner)) = one.bounds().zip(other.bounds()) else {
             return Ok(self == SpatialPredicate::Equals && one.is_empty() && other.is_empty());
         };
+
         let is_containment =
             matches!(self, SpatialPredicate::Contains | SpatialPredicate::ContainsProperly | SpatialPredicate::Covers);
         if !outer.overlaps(inner, 2) || (is_containment && !outer.contains(inner)) {
@@ -253,8 +261,10 @@ impl SpatialPredicate {
         if self == SpatialPredicate::Equals && one == other {
             return Ok(true);
         }
-        if let (true, Kind::Polygon | Kind::MultiPolygon, Shape::Point(Some(point))) =
-            (is_containment, one.kind(), other)
+
+        if is_containment
+            && matches!(one.kind(), Kind::Polygon | Kind::MultiPolygon)
+            && let Shape::Point(Some(point)) = other
         {
             let accepts = |place| {
                 place == CoordPos::Inside || (place == CoordPos::OnBoundary && self == SpatialPredicate::Covers)
@@ -264,6 +274,7 @@ impl SpatialPredicate {
                 .iter()
                 .any(|polygon| accepts(polygon.coordinate_position(&coord(point)))));
         }
+
         let matrix = intersection_matrix(one, other)?;
         Ok(match self {
             SpatialPredicate::Contains => matrix.is_contains(),
@@ -324,11 +335,13 @@ pub fn point_on_surface(geometry: &Geometry) -> Geometry {
         let middle = Position::xy(stretch.start.x.midpoint(stretch.end.x), stretch.start.y);
         return geometry.with_flat(Shape::Point(Some(middle)));
     }
+
     let inner = Vec::from_iter(components.lines.iter().flat_map(|line| &line.0[1..line.0.len() - 1]));
     let ends = Vec::from_iter(components.lines.iter().flat_map(|line| [&line.0[0], &line.0[line.0.len() - 1]]));
     let flat_polygons = Vec::from_iter(components.rings().take(1).map(|ring| &ring.0[0]));
     let candidates =
         [flat_polygons, inner, ends, components.points.iter().collect()].into_iter().find(|all| !all.is_empty());
+
     let nearest = || {
         let centre = centroid(&geometry.shape)?;
         let candidates = candidates?.into_iter().map(|vertex| position(*vertex));
@@ -353,6 +366,7 @@ fn middle_stretches(polygon: &Polygon) -> Vec<Line> {
     let top = heights().fold(f64::MIN, f64::max);
     let below = heights().filter(|y| *y <= bottom.midpoint(top)).fold(bottom, f64::max);
     let y = below.midpoint(heights().filter(|y| *y > bottom.midpoint(top)).fold(top, f64::min));
+
     let crossed = rings().flat_map(LineString::lines).filter(|edge| (edge.start.y > y) != (edge.end.y > y));
     let mut crossings = Vec::from_iter(crossed.map(|edge| edge.start.x + (y - edge.start.y) * edge.dx() / edge.dy()));
     crossings.sort_by(f64::total_cmp);

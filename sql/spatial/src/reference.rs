@@ -75,13 +75,15 @@ impl NationalGrid {
     fn transform(&self, geometry: Geometry, srid: i32) -> Result<Geometry> {
         let from = self.proj_text(geometry.srid)?;
         let to = self.proj_text(srid)?;
+
         let [west, south, east, north] = self.area;
         if let Some(bounds) = reproject(geometry.clone(), &from, proj_text(WGS84)?)?.shape.bounds()
             && (bounds.min[0] < west || bounds.min[1] < south || bounds.max[0] > east || bounds.max[1] > north)
         {
-            let own = geometry.srid;
-            return Err(unsupported(format!("ST_Transform from the SRID {own} to {srid} outside the grid's area")));
+            let source = geometry.srid;
+            return Err(unsupported(format!("ST_Transform from the SRID {source} to {srid} outside the grid's area")));
         }
+
         Ok(Geometry { srid, ..reproject(geometry, &from, &to)? })
     }
 }
@@ -155,20 +157,21 @@ fn coincides_with_wgs84(datum: Option<&str>, text: &str) -> bool {
 pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
     match geometry.srid {
         0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
-        own if own == srid => Ok(geometry),
-        own => {
-            let from = complete_proj_text(own)?;
+        source_srid if source_srid == srid => Ok(geometry),
+        source_srid => {
+            let from = complete_proj_text(source_srid)?;
             let to = complete_proj_text(srid)?;
-            let source = datum_name(own);
+            let source = datum_name(source_srid);
             let target = datum_name(srid);
+
             if (source.is_some() && source == target)
                 || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
             {
                 Ok(Geometry { srid, ..reproject(geometry, from, to)? })
-            } else if let Some(grid) = NationalGrid::between(own, srid) {
+            } else if let Some(grid) = NationalGrid::between(source_srid, srid) {
                 grid.transform(geometry, srid)
             } else {
-                Err(unsupported(format!("ST_Transform between the datums of the SRIDs {own} and {srid}")))
+                Err(unsupported(format!("ST_Transform between the datums of the SRIDs {source_srid} and {srid}")))
             }
         }
     }
@@ -179,6 +182,7 @@ pub(crate) fn reproject(mut geometry: Geometry, from: &str, to: &str) -> Result<
     let source = projection(from)?;
     let target = projection(to)?;
     let changes_z = geometry.axes.has_z && (source.is_geocent() || target.is_geocent());
+
     let mut failure: Option<Error> = None;
     geometry.shape.each_position(|at| {
         let (x, y) = if source.is_latlong() { (at.x.to_radians(), at.y.to_radians()) } else { (at.x, at.y) };
@@ -188,8 +192,10 @@ pub(crate) fn reproject(mut geometry: Geometry, from: &str, to: &str) -> Result<
             Ok(()) => failure = Some(invalid("transform: a position is outside the projection")),
             Err(error) => failure = Some(invalid(format!("transform: {error}"))),
         }
+
         let (x, y, z) = point;
-        (at.x, at.y) = if target.is_latlong() { (x.to_degrees(), y.to_degrees()) } else { (x, y) };
+        at.x = if target.is_latlong() { x.to_degrees() } else { x };
+        at.y = if target.is_latlong() { y.to_degrees() } else { y };
         if changes_z {
             at.z = z;
         }

@@ -276,6 +276,7 @@ impl Shape {
         };
         let is_open =
             |part: &&Shape| matches!(part, Shape::Polygon(rings) if !rings.iter().all(|ring| is_closed(ring)));
+
         match self.parts() {
             parts if parts.iter().any(is_short) => Err(invalid("geometry requires more points")),
             parts if parts.iter().any(is_open) => Err(invalid("geometry contains non-closed rings")),

@@ -184,9 +184,11 @@ fn is_in_area(shape: &Shape, point: Vector) -> bool {
 pub fn bounds(shape: &Shape) -> Option<Bounds> {
     const AXES: [Vector; 6] =
         [[1.0, 0.0, 0.0], [-1.0, 0.0, 0.0], [0.0, 1.0, 0.0], [0.0, -1.0, 0.0], [0.0, 0.0, 1.0], [0.0, 0.0, -1.0]];
+
     if let Shape::Point(point) = shape {
         return point.map(|point| Bounds::at(vector_of(point)));
     }
+
     let edges = Edge::all(shape);
     let ends = edges.iter().flat_map(|edge| edge.ends.map(|end| end.vector));
     let bulges = edges.iter().flat_map(|edge| AXES.map(|axis| edge.foot(axis))).flatten();
@@ -202,17 +204,19 @@ fn nearest_vertices(one: &Shape, other: &Shape) -> Option<[Vertex; 2]> {
     if let (Shape::Point(one), Shape::Point(other)) = (one, other) {
         return Some([(*one)?, (*other)?].map(Vertex::new));
     }
+
     let start_inside = |inner: &Shape, outer: &Shape| {
         inner.paths().into_iter().map(|path| Vertex::new(path[0])).find(|start| is_in_area(outer, start.vector))
     };
     if let Some(inside) = start_inside(one, other).or_else(|| start_inside(other, one)) {
         return Some([inside; 2]);
     }
+
     let edges = Edge::all(one);
     let others = Edge::all(other);
     let boxes = [&edges, &others].map(|set| Vec::from_iter(set.iter().map(Edge::bounds)));
-    let distance = |own: usize, place: usize| chord(edges[own].nearest_vertices(&others[place]));
-    box_tree::closest_pair(boxes, &distance).map(|[own, place]| edges[own].nearest_vertices(&others[place]))
+    let distance = |at: usize, place: usize| chord(edges[at].nearest_vertices(&others[place]));
+    box_tree::closest_pair(boxes, &distance).map(|[at, place]| edges[at].nearest_vertices(&others[place]))
 }
 
 /// Returns whether all points of `inner` belong to `outer`. Fails unless `inner` consists of points, or `outer` is one
@@ -228,20 +232,21 @@ pub fn covers(outer: &Shape, inner: &Shape) -> Result<bool> {
     if inner.dimension() == 0 || outer == inner {
         return Ok(true);
     }
+
     let rings = Edge::all(outer);
     let edges = Edge::all(inner);
     if outer.dimension() == 2 && rings.iter().any(|ring| edges.iter().any(|edge| edge.crosses(ring))) {
         return Ok(false);
     }
+
     let outline =
         |shape: &Shape| Shape::collection(shape.paths().into_iter().map(|path| Shape::Line(path.to_vec())).collect());
     let gap =
         nearest_vertices(&outline(outer), &outline(inner)).map_or(0.0, |[from, to]| angle(from.vector, to.vector));
     if gap < TOLERANCE {
-        Err(unsupported("ST_Covers of geographies whose lines or rings touch"))
-    } else {
-        Ok(!outer.paths().into_iter().any(|ring| is_in_area(inner, vector_of(ring[0]))))
+        return Err(unsupported("ST_Covers of geographies whose lines or rings touch"));
     }
+    Ok(!outer.paths().into_iter().any(|ring| is_in_area(inner, vector_of(ring[0]))))
 }
 
 /// An ellipsoid of revolution, or a sphere.
@@ -314,9 +319,12 @@ impl Spheroid {
         let geodesic = self.geodesic();
         let of_ring = |(at, ring): (usize, &[Position])| {
             let mut sum = PolygonArea::new(&geodesic, Winding::CounterClockwise);
-            ring.iter().for_each(|vertex| sum.add_point(vertex.y, vertex.x));
+            for vertex in ring {
+                sum.add_point(vertex.y, vertex.x);
+            }
             sum.compute(true).1.abs() * if at == 0 { 1.0 } else { -1.0 }
         };
+
         let polygons = shape.parts().into_iter().filter(|part| matches!(part, Shape::Polygon(_)));
         polygons
             .flat_map(|polygon| polygon.paths().into_iter().enumerate())

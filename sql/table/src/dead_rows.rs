@@ -55,27 +55,30 @@ impl RowCorrections {
     /// the transaction's snapshot should see.
     pub async fn load(reader: &Reader, table: &Table) -> SqlResult<Self> {
         let txn = reader.txn(table.storage_id);
-        let mut this = RowCorrections::default();
+        let mut corrections = RowCorrections::default();
         if let Some(snapshot) = reader.old_snapshot(table.storage_id) {
-            this.substitute = Some(Arc::clone(&snapshot.substitute));
-            snapshot.dead_rows.iter().for_each(|(key, value)| this.add(key, Some(value.clone()), true));
+            corrections.substitute = Some(Arc::clone(&snapshot.substitute));
+            for (key, value) in &snapshot.dead_rows {
+                corrections.add(key, Some(value.clone()), true);
+            }
         }
+
         let target = Target::of(table);
         let rows = table.rows();
         // The keys come in ascending order, so all row keys are handled before any index entry.
         for ReinsertedKey { key, deleted, own } in txn.reinserted_in(&rows_of(table.storage_id)).await? {
             if rows.contains(&key) {
-                this.add(&key, Some(deleted).filter(|_| !this.hides(&key)), true);
-                this.add(&key, own, false);
-                this.hidden_keys.insert(key);
+                corrections.add(&key, Some(deleted).filter(|_| !corrections.hides(&key)), true);
+                corrections.add(&key, own, false);
+                corrections.hidden_keys.insert(key);
             } else if let Some(index) = target.index_of(&key)
-                && let Some(key) = Some(index.row_key(&key, &deleted)?).filter(|key| !this.hides(key))
+                && let Some(key) = Some(index.row_key(&key, &deleted)?).filter(|key| !corrections.hides(key))
             {
-                this.add(&key, txn.get(&key).await?, true);
-                this.hidden_keys.insert(key);
+                corrections.add(&key, txn.get(&key).await?, true);
+                corrections.hidden_keys.insert(key);
             }
         }
-        Ok(this)
+        Ok(corrections)
     }
 
     fn add(&mut self, key: &Bytes, value: Option<Bytes>, is_dead: bool) {

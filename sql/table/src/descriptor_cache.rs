@@ -76,6 +76,7 @@ impl<T: Send + Sync> DescriptorCache<T> {
         {
             return Arc::clone(&entry.value);
         }
+
         let value = Arc::new(compile());
         self.registration.call_once(|| CACHES.lock().push(self));
         let entry = Entry { descriptor: Arc::downgrade(table), generation, is_postgres15, value: Arc::clone(&value) };

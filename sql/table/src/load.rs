@@ -76,6 +76,7 @@ pub async fn can_replace_storage(client: &Client, table: &Table) -> SqlResult<bo
     if table.has_deferrable_index() || table.has_exclusion() || table.stored_indexes().any(|(_, public)| !public) {
         return Ok(false);
     }
+
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {
         if !client.is_blank(&range).await? {
@@ -99,6 +100,7 @@ pub async fn insert_all(
     let reader = txn.client().begin().await?;
     let options = WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: state.plant };
     let mut writer = LoadWriter::runs(txn, Arc::clone(&to), state, true);
+
     let mut row_number = 0;
     let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
@@ -112,6 +114,7 @@ pub async fn insert_all(
             writer.insert(row, row_number, settings).await?;
         }
     }
+
     match &mut writer {
         Some(writer) => writer.finish().await,
         None => Ok(()),

@@ -59,17 +59,21 @@ impl OldSnapshot {
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let client = txn.client();
         let ts = txn.read_ts().await?;
-        let at = |ts| OldSnapshot {
+        let snapshot_at = |ts| OldSnapshot {
             substitute: SubstituteSnapshot::new(client, ts, BTreeSet::new()),
             dead_rows: Vec::new(),
         };
-        Ok(match store::descriptor(&client.begin_at(ts), table.id).await? {
-            Some(old) if old.storage_id == table.storage_id => None,
-            Some(_) if txn.is_historical() => return Err(unreadable()),
-            Some(old) if old.origin() == table.origin() => Some(compare(txn, &old, table).await?),
-            Some(_) if table.family.materialized.is_some() => Some(at(client.timestamp().await?)),
-            _ => Some(find_empty_ts(client, table.storage_id, ts).await?).filter(|empty| *empty != ts).map(at),
-        })
+
+        match store::descriptor(&client.begin_at(ts), table.id).await? {
+            Some(old) if old.storage_id == table.storage_id => Ok(None),
+            Some(_) if txn.is_historical() => Err(unreadable()),
+            Some(old) if old.origin() == table.origin() => Ok(Some(compare(txn, &old, table).await?)),
+            Some(_) if table.family.materialized.is_some() => Ok(Some(snapshot_at(client.timestamp().await?))),
+            _ => {
+                let empty_ts = find_empty_ts(client, table.storage_id, ts).await?;
+                Ok((empty_ts != ts).then(|| snapshot_at(empty_ts)))
+            }
+        }
     }
 
     /// Whether the rewritten table's rows differ from the snapshot's, so that reads must add or skip rows.
@@ -138,6 +142,7 @@ impl ComparedTable<'_> {
         let to = TableCodec::new(table);
         let sources =
             Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
+
         let mut scan = txn.scan(ScanOptions { range: stored.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for (key, value) in &page.rows {
@@ -148,6 +153,7 @@ impl ComparedTable<'_> {
                     None if table.key.iter().any(|at| row[*at].is_null()) => return Err(unreadable()),
                     None => to.key(&row)?,
                 };
+
                 let content = (new_key, to.value(&row)?);
                 let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&content);
                 visit(key, content, hash)?;
@@ -167,10 +173,12 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
         {
             return Err(unreadable());
         }
+
         let Some(at) = old.columns.iter().position(|candidate| candidate.id == column.id) else {
             stored.columns.push(column.clone());
             continue;
         };
+
         let from = old.columns[at].column_type;
         let to = column.column_type;
         if old.key.contains(&at) && from != to && !(from.pg_type.is_text() && to.pg_type.is_text()) {
@@ -189,6 +197,7 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
     let before = ComparedTable { txn, stored_descriptor: &stored, table };
     let after = ComparedTable { txn: &now, stored_descriptor: table, table };
     txn.track_substituted(&table.rows())?;
+
     let mut sums = vec![0_u64; BUCKETS];
     for (side, sign) in [(&before, 1), (&after, u64::MAX)] {
         let add = |_: &[u8], _, hash: u64| {
@@ -198,6 +207,7 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
         };
         side.scan(add).await?;
     }
+
     let mut unmatched = BTreeMap::<ComparableRow, usize>::new();
     let mut newer_keys = BTreeSet::new();
     let mut bytes = 0;
@@ -221,14 +231,18 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
             side.scan(pair_off).await?;
         }
     }
+
+    // This check follows the scans: if the old storage was deleted meanwhile, they may have missed rows.
     if now.get(&garbage::sentinel_key(old.storage_id)).await?.is_none() {
         return Err(unreadable());
     }
+
     let codec = TableCodec::new(table);
     let mut dead_rows = Vec::new();
     for (key, value) in unmatched.into_iter().flat_map(|(content, count)| std::iter::repeat_n(content, count)) {
         let unused_id = Datum::Int8(-1 - dead_rows.len() as i64);
         dead_rows.push((if key.is_empty() { codec.key_of(&[unused_id])? } else { key }, value));
     }
+
     Ok(OldSnapshot { substitute: SubstituteSnapshot::new(txn.client(), now.start_ts(), newer_keys), dead_rows })
 }

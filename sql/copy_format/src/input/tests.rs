@@ -26,6 +26,7 @@ fn target(columns: Vec<ColumnDescriptor>, hidden: bool) -> Target {
         row_id.hidden = true;
         columns.push(row_id);
     }
+
     let key = vec![if hidden { columns.len() - 1 } else { 0 }];
     let primary_key = (!hidden).then(|| "t_pkey".into());
     Target::new(Arc::new(TableDescriptor { primary_key, ..TableDescriptor::new(100, "t", columns, key) }))
@@ -117,6 +118,7 @@ fn a_hidden_row_id_is_left_to_the_writer() {
 fn refusals_name_line_and_column() {
     let copy = "COPY t FROM STDIN";
     let is = |sqlstate, message: &str, place: &str| (sqlstate, message.to_owned(), place.to_owned());
+
     assert_eq!(
         refusal(copy, b"1\tx\ty\n2\tx\n"),
         is("22P04", "missing data for column \"c\"", "COPY t, line 2: \"2\tx\"")
@@ -137,6 +139,7 @@ fn refusals_name_line_and_column() {
         refusal(copy, b"1\t\xff\ty\n"),
         is("22021", "invalid byte sequence for encoding \"UTF8\": 0xff", "COPY t, line 1")
     );
+
     assert_eq!(refusal(copy, b"1\t\\0\ty\n").0, "22021");
     assert_eq!(refusal(copy, b"1\tx\ty\n2\tx\ty\r\n").2, "COPY t, line 2");
     let (sqlstate, _, place) = refusal(copy, b"\\N\tx\ty\n");

@@ -31,6 +31,7 @@ fn sum_lengths(input: &mut &[u8], max_count: u64) -> Option<u64> {
     if count > max_count || block_values > MAX_BLOCK_VALUES {
         return None;
     }
+
     let mut sum = if count == 0 { 0 } else { u64::try_from(length).ok()? };
     let mut left = count.saturating_sub(1);
     while left > 0 {
@@ -40,6 +41,7 @@ fn sum_lengths(input: &mut &[u8], max_count: u64) -> Option<u64> {
             if left == 0 {
                 break;
             }
+
             let packed = take(input, width * miniblock_values as usize / 8).filter(|_| width <= 32)?;
             for at in 0..left.min(miniblock_values) as usize {
                 length = length.wrapping_add(min_delta).wrapping_add(unpack(packed, at * width, width));

@@ -77,15 +77,18 @@ impl CheckedFile {
         if chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()) < 0 || chunk.compressed_size() < 0 {
             return Err(ParquetError::General("a column has a negative position or size".to_owned()));
         }
+
         // The fallback to LZ4's frame format ignores the size that a header gives.
         let properties = Arc::new(ReaderProperties::builder().set_backward_compatible_lz4(false).build());
         let uncompressed_size = Arc::<AtomicU64>::default();
         let source =
             Arc::new(PageSource { file: self.file.clone(), uncompressed_size: Arc::clone(&uncompressed_size) });
+
         let own_codec =
             Some(chunk.compression()).filter(|codec| matches!(codec, Compression::GZIP(_) | Compression::ZSTD(_)));
         let codec = if own_codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let chunk = chunk.clone().into_builder().set_compression(codec).build()?;
+
         let pages = SerializedPageReader::new_with_properties(source, &chunk, rows, None, properties)?;
         let column = chunk.column_descr_ptr();
         let budget = Arc::clone(&self.budget);
@@ -155,8 +158,10 @@ impl PageReader for ChunkPages {
         if let Some(codec) = self.own_codec {
             decompress(&mut page, codec, self.uncompressed_size.load(Relaxed))?;
         }
+
         let bytes = memory_bytes(&page, &self.column);
         let bytes = bytes.ok_or_else(|| ParquetError::General("a page is malformed".to_owned()))?;
+
         let is_dictionary = matches!(page, Page::DictionaryPage { .. });
         let charge = if is_dictionary { &mut self.dictionary_bytes } else { &mut self.page_bytes };
         self.budget.expired.fetch_add(std::mem::replace(charge, self.budget.charge(bytes)?), Relaxed);
@@ -200,6 +205,7 @@ fn decompress(page: &mut Page, codec: Compression, size: u64) -> io::Result<()> 
         }
         Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. } => (buf, 0),
     };
+
     let (levels, values) = buf.split_at_checked(level_bytes).ok_or_else(|| io::Error::other("a page is malformed"))?;
     let mut content = levels.to_vec();
     let decoder: Box<dyn Read> = match codec {
@@ -209,6 +215,7 @@ fn decompress(page: &mut Page, codec: Compression, size: u64) -> io::Result<()> 
         _ => Box::new(zstd::Decoder::with_buffer(values)?),
     };
     decoder.take(size + 1).read_to_end(&mut content)?;
+
     if content.len() as u64 != size {
         return Err(io::Error::other(format!("a page does not have the {size} bytes that its header gives")));
     }
@@ -221,6 +228,7 @@ fn decompress(page: &mut Page, codec: Compression, size: u64) -> io::Result<()> 
 fn memory_bytes(page: &Page, column: &ColumnDescriptor) -> Option<u64> {
     let count = u64::from(page.num_values());
     let values = values_of(page, column)?;
+
     // Each value also has two levels of two bytes.
     let value_bytes: u64 = match column.physical_type() {
         Type::BOOLEAN | Type::INT32 | Type::FLOAT => 8,
@@ -228,12 +236,14 @@ fn memory_bytes(page: &Page, column: &ColumnDescriptor) -> Option<u64> {
         Type::INT96 | Type::BYTE_ARRAY => 20,
         Type::FIXED_LEN_BYTE_ARRAY => 20 + u64::try_from(column.type_length()).ok().filter(|length| *length > 0)?,
     };
-    let is_held_whole = column.max_rep_level() > 0 || matches!(page, Page::DictionaryPage { .. });
-    let held_values = if is_held_whole { count } else { count.min(BATCH_ROWS.unsigned_abs()) };
-    let bytes = page.buffer().len() as u64 + held_values * value_bytes;
+
+    let is_buffered_whole = column.max_rep_level() > 0 || matches!(page, Page::DictionaryPage { .. });
+    let buffered_values = if is_buffered_whole { count } else { count.min(BATCH_ROWS.unsigned_abs()) };
+    let bytes = page.buffer().len() as u64 + buffered_values * value_bytes;
     if !matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
         return Some(bytes);
     }
+
     // All lengths of prefixes and suffixes are decoded at once. A page that is too large already is not measured.
     let bytes = bytes + count * 8;
     if bytes > MAX_BATCH_BYTES { Some(bytes) } else { Some(bytes + expansion_bytes(page.encoding(), values, count)?) }

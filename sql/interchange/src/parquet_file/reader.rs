@@ -75,6 +75,7 @@ impl FileReader {
             let metadata = read_metadata(&file)?;
             let roots = match_columns(metadata.schema(), names, may_skip_columns)?;
             let metadata = choose_types(&metadata, &roots)?;
+
             let groups = metadata.metadata().row_groups();
             let row_bytes = groups.iter().map(|group| group.total_byte_size() / group.num_rows().max(1)).max();
             let batch_rows = (BATCH_BYTES / row_bytes.unwrap_or(1).max(1)).clamp(1, BATCH_ROWS);
@@ -82,6 +83,7 @@ impl FileReader {
             if groups.iter().try_fold(0_i64, |sum, group| sum.checked_add(group.num_rows())) != Some(rows_left) {
                 return Err(wrong_row_count());
             }
+
             let mask = ProjectionMask::roots(metadata.parquet_schema(), roots.iter().copied());
             let levels =
                 parquet_to_arrow_field_levels(metadata.parquet_schema(), mask, Some(metadata.schema().fields()));
@@ -123,15 +125,18 @@ fn read_metadata(file: &FileCursor) -> SqlResult<ArrowReaderMetadata> {
     let [a, b, c, d, b'P', b'A', b'R', b'1'] = file.get_bytes(end, 8).map_err(damage)?[..] else {
         return Err(no_footer());
     };
+
     let length = u64::from(u32::from_le_bytes([a, b, c, d]));
     let start = end.checked_sub(length).ok_or_else(no_footer)?;
     if length > MAX_FOOTER_BYTES {
         return Err(SqlError::unsupported(format!("a Parquet footer of more than {MAX_FOOTER_BYTES} bytes")));
     }
+
     let tail = file.get_bytes(start, length as usize + 8).map_err(damage)?;
     check_schema(&check_footer(&tail[..length as usize]).map_err(damage)?)?;
     let metadata = ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(damage)?;
     verify_checksum(metadata.metadata().file_metadata(), file, tail.into())?;
+
     let mut chunks = metadata.metadata().row_groups().iter().flat_map(|group| group.columns());
     if chunks.any(|chunk| matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO)) {
         return Err(SqlError::unsupported("a Parquet file that is compressed with Brotli or LZO"));
@@ -145,12 +150,14 @@ fn check_schema(child_counts: &[u64]) -> SqlResult<()> {
     if child_counts.len() > MAX_SCHEMA_ELEMENTS {
         return Err(SqlError::unsupported(format!("a Parquet schema of more than {MAX_SCHEMA_ELEMENTS} elements")));
     }
+
     // For each group around the next element, the number of its children that have not begun.
     let mut groups: Vec<u64> = Vec::new();
     for count in child_counts {
         if groups.len() > MAX_DEPTH {
             return Err(SqlError::unsupported(format!("a Parquet column of more than {MAX_DEPTH} levels")));
         }
+
         if let Some(left) = groups.last_mut() {
             *left -= 1;
         }
@@ -159,7 +166,11 @@ fn check_schema(child_counts: &[u64]) -> SqlResult<()> {
             groups.pop();
         }
     }
-    if groups.is_empty() { Ok(()) } else { Err(damage("Its schema lacks columns.")) }
+
+    if !groups.is_empty() {
+        return Err(damage("Its schema lacks columns."));
+    }
+    Ok(())
 }
 
 /// Compares the checksum in the metadata, if any, with that of the file, whose footer and last bytes are `tail`.
@@ -167,10 +178,12 @@ fn verify_checksum(metadata: &FileMetaData, file: &FileCursor, mut tail: Vec<u8>
     let entry = metadata.key_value_metadata().into_iter().flatten().find(|entry| entry.key == CHECKSUM_KEY);
     let is_own = metadata.created_by().is_some_and(|creator| creator.starts_with(CREATOR));
     let Some(stored) = entry.and_then(|entry| entry.value.as_deref()).filter(|_| is_own) else { return Ok(()) };
+
     let blank = checksum_text(0);
     let mismatch = || damage("Its checksum is wrong.");
     let place = last_occurrence(&mut tail, stored).filter(|place| place.len() == blank.len());
     place.ok_or_else(mismatch)?.copy_from_slice(blank.as_bytes());
+
     let mut body = file.clone().take(file.len() - tail.len() as u64);
     let mut checksum = crc32fast::Hasher::new();
     let mut buffer = vec![0; 64 << 10];
@@ -178,7 +191,11 @@ fn verify_checksum(metadata: &FileMetaData, file: &FileCursor, mut tail: Vec<u8>
         checksum.update(&buffer[..count]);
     }
     checksum.update(&tail);
-    if checksum_text(checksum.finalize()) == stored { Ok(()) } else { Err(mismatch()) }
+
+    if checksum_text(checksum.finalize()) != stored {
+        return Err(mismatch());
+    }
+    Ok(())
 }
 
 /// Returns the position in the file of each column in `names`. Case is ignored if no name matches exactly.
@@ -192,18 +209,20 @@ fn match_columns(schema: &Schema, names: &[&str], may_skip_columns: bool) -> Sql
     let positions = |is_match: &dyn Fn(&str) -> bool| {
         Vec::from_iter((0..schema.fields().len()).filter(|at| is_match(schema.field(*at).name())))
     };
+
     let mut roots = Vec::new();
     for name in names {
-        let mut found = positions(&|own| own == *name);
-        if found.is_empty() {
-            found = positions(&|own| own.eq_ignore_ascii_case(name) && !names.contains(&own));
+        let mut candidates = positions(&|field_name| field_name == *name);
+        if candidates.is_empty() {
+            candidates = positions(&|field_name| field_name.eq_ignore_ascii_case(name) && !names.contains(&field_name));
         }
-        match found[..] {
+        match candidates[..] {
             [at] if !roots.contains(&at) => roots.push(at),
             [] => return Err(mismatch(format!("the Parquet file has no column \"{name}\""))),
             _ => return Err(mismatch(format!("column \"{name}\" is ambiguous in the Parquet file"))),
         }
     }
+
     match (0..schema.fields().len()).find(|at| !may_skip_columns && !roots.contains(at)) {
         Some(extra) => {
             Err(mismatch(format!("the Parquet file has the extra column \"{}\"", schema.field(extra).name())))
@@ -244,6 +263,7 @@ fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<Ar
         if !roots.contains(&root) {
             continue;
         }
+
         let is_nested = fields[root].data_type().is_nested();
         let refusal =
             |name: &str| SqlError::unsupported(format!("Parquet's type {name}, in column {},", column.path()));
@@ -259,12 +279,14 @@ fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<Ar
             }
             other => compact_type(other),
         };
+
         let mut field = Field::clone(&fields[root]).with_data_type(data_type);
         if matches!(column.logical_type_ref(), Some(LogicalType::Time(time)) if time.is_adjusted_to_u_t_c) {
             field.metadata_mut().insert(UTC_TIME_KEY.to_owned(), String::new());
         }
         fields[root] = FieldRef::new(field);
     }
+
     let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
     ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options).map_err(damage)
 }

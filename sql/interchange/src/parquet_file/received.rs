@@ -68,6 +68,7 @@ impl Read for FileCursor {
             }
             self.buffer = Bytes::from(extent).slice(self.position % EXTENT_BYTES..);
         }
+
         let count = out.len().min(self.buffer.len());
         self.buffer.copy_to_slice(&mut out[..count]);
         self.position += count;

@@ -187,6 +187,7 @@ impl<R: Read> ThriftValidator<R> {
             if id <= last_id || id > i64::from(i16::MAX) {
                 return Err(malformed());
             }
+
             self.value(header & 0x0f, types.get(id as usize - 1).copied().unwrap_or(Any), depth)?;
             last_id = id;
         }

@@ -42,6 +42,7 @@ impl FileWriter {
         if names.is_empty() {
             return Err(SqlError::unsupported("a Parquet file without columns"));
         }
+
         let mut properties = WriterProperties::builder()
             .set_created_by(format!("{CREATOR} version {}", env!("CARGO_PKG_VERSION")))
             .set_compression(Compression::ZSTD(ZstdLevel::default()));
@@ -51,6 +52,7 @@ impl FileWriter {
                 properties = properties.set_column_statistics_enabled(column.path().clone(), EnabledStatistics::None);
             }
         }
+
         let writer = ArrowWriter::try_new(Vec::new(), Arc::clone(schema), Some(properties.build()));
         Ok(FileWriter { writer: writer.map_err(write_error)?, checksum: crc32fast::Hasher::new() })
     }

@@ -97,8 +97,10 @@ async fn an_export_has_only_the_parts_of_the_successful_attempt() {
     let encoder = Encoder::new([("x", PgType::Int4.plain())]);
     let mut export = Export::new(&url, encoder.schema()).unwrap();
     export.begin().await.unwrap();
+
     let refusal = async || Import::open(&url).await.err().map(|error| error.sqlstate.0);
     assert_eq!(refusal().await, Some("55000"));
+
     let mut rival = Export::new(&url, encoder.schema()).unwrap();
     assert_eq!(rival.begin().await.unwrap_err().sqlstate.0, "58P02");
     rival.abort().await.unwrap();
@@ -114,11 +116,13 @@ async fn an_export_has_only_the_parts_of_the_successful_attempt() {
         writer.write(&encoder.encode_rows(rows, |_, _| Ok(Datum::Int4(7))).unwrap()).unwrap();
         writer.store_part().await.unwrap()
     };
+
     attempt(5).await;
     export.adopt(&attempt(2).await.to_batch()).unwrap();
     assert_eq!(export.finish().await.unwrap(), 2);
     assert_eq!(Vec::from_iter(names()), ["_flaredb_export.json", "part-000001.parquet"]);
     assert_eq!(refusal().await, None);
+
     std::fs::remove_file(folder.path().join("part-000001.parquet")).unwrap();
     assert_eq!(refusal().await, Some("22P04"));
 }

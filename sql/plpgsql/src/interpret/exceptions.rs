@@ -49,18 +49,22 @@ impl<H: Host> Interpreter<'_, H> {
             }
             Err(error) => error,
         };
+
         let report = H::report(&error);
         let place = self.activation.place.get();
         let [code, message] = [Item::SqlState, Item::Message].map(|item| report.get(item).unwrap_or("").to_owned());
         let handler = exceptions.handlers.iter().find(|handler| !self.is_broken && handler.catches(&code));
+
         let undone = self.host.end_subtransaction(handle, false);
         self.is_broken |= undone.is_err();
         let Some(handler) = handler else { return Err(error) };
         // Otherwise a loop could catch the request to end its session again and again.
         undone.and_then(|()| self.host.check_interrupts())?;
+
         let stack = report.get(Item::Stack).map_or_else(call_stack, |inner| format!("{inner}\n{}", call_stack()));
         self.host.set(exceptions.state, Constant::Text(code));
         self.host.set(exceptions.message, Constant::Text(message));
+
         let outer =
             self.caught_error.replace(CaughtError { error, report: report.with(Item::Stack, stack), position: place });
         let flow = self.run_statements(&handler.body);
@@ -77,6 +81,7 @@ impl<H: Host> Interpreter<'_, H> {
             self.activation.place.set(caught.position);
             return Err(caught.error.clone());
         }
+
         let report = self.raised_report(raise)?;
         match raise.level {
             Some(level) => self.host.notify(level, report.with(Item::Stack, call_stack()))?,
@@ -92,6 +97,7 @@ impl<H: Host> Interpreter<'_, H> {
             report = report.with(Item::SqlState, code.as_str());
             condition = Some(name.clone());
         }
+
         if let Some((first, rest)) = raise.format.split_first() {
             let mut message = first.clone();
             for (argument, part) in raise.arguments.iter().zip(rest) {
@@ -100,6 +106,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             report = report.with(Item::Message, message);
         }
+
         for (keyword, item, expression) in &raise.options {
             let is_null = || Self::error(state::NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null");
             let mut text = self.eval_text(expression)?.ok_or_else(is_null)?;
@@ -107,6 +114,7 @@ impl<H: Host> Interpreter<'_, H> {
                 let message = format!("RAISE option already specified: {}", keyword.to_uppercase());
                 return Err(Self::error(state::SYNTAX_ERROR, message));
             }
+
             if *item == Item::SqlState {
                 condition = Some(text.clone());
                 if !state::is_valid(&text) {
@@ -115,6 +123,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             report = report.with(*item, text);
         }
+
         let code = match (report.get(Item::SqlState), raise.level) {
             (Some(code), _) if code != state::SUCCESS => code,
             (_, None) => state::RAISE_EXCEPTION,
@@ -122,6 +131,7 @@ impl<H: Host> Interpreter<'_, H> {
             (_, Some(_)) => state::SUCCESS,
         }
         .to_owned();
+
         if report.get(Item::Message).is_none() {
             report = report.with(Item::Message, condition.unwrap_or_else(|| code.clone()));
         }
@@ -141,6 +151,7 @@ impl<H: Host> Interpreter<'_, H> {
             let message = "GET STACKED DIAGNOSTICS cannot be used outside an exception handler";
             return Err(Self::error(state::NO_ACTIVE_HANDLER, message));
         }
+
         for (target, diagnostic) in items {
             let value = match *diagnostic {
                 Diagnostic::RowCount => Constant::BigInteger(self.row_count.cast_signed()),

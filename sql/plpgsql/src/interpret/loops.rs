@@ -41,6 +41,7 @@ impl<H: Host> Interpreter<'_, H> {
                 })?
             }
         };
+
         self.set_found(has_run);
         Ok(flow)
     }
@@ -58,6 +59,7 @@ impl<H: Host> Interpreter<'_, H> {
             if !advance(self)? {
                 return Ok((ControlFlow::Next, has_run));
             }
+
             has_run = true;
             match self.run_statements(&repeated.body)? {
                 ControlFlow::Next => {}
@@ -81,6 +83,7 @@ impl<H: Host> Interpreter<'_, H> {
         if step <= 0 {
             return Err(Self::error(state::INVALID_PARAMETER_VALUE, "BY value of FOR loop must be greater than zero"));
         }
+
         let is_inside = |value: &i32| if range.is_reverse { *value >= last } else { *value <= last };
         self.iterate(repeated, place, |this| {
             let Some(value) = next.filter(is_inside) else { return Ok(false) };

@@ -28,6 +28,7 @@ const STEPS_PER_CHECK: u32 = 64;
 pub fn run<H: Host>(program: &Program, name: &Rc<str>, host: &mut H) -> Result<(), H::Error> {
     let activation = Rc::new(ActiveCall { name: Rc::clone(name), place: Cell::default() });
     let _entry = StackEntry::push_function(&activation);
+
     let mut interpreter = Interpreter {
         program,
         host,
@@ -122,6 +123,7 @@ impl<H: Host> Interpreter<'_, H> {
                 (None, _) => self.host.assign(&target, H::constant(Constant::Null))?,
             }
         }
+
         let flow = match &block.exceptions {
             Some(exceptions) => self.run_with_handlers(block, exceptions)?,
             None => self.run_statements(&block.body)?,

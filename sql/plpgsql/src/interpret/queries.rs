@@ -48,11 +48,13 @@ impl<H: Host> Interpreter<'_, H> {
         let is_static = matches!(query, Query::Static(_));
         let check = into.filter(|_| is_static).and_then(|_| self.host.extra_check("too_many_rows"));
         let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict || check.is_some()));
+
         let Outcome { kind, count, first } = self.host.execute(&command, limit)?;
         self.row_count = count;
         if is_static && kind != CommandKind::Utility {
             self.set_found(count > 0);
         }
+
         let (into, row) = match (into, first) {
             (Some(into), Some(row)) => (into, row),
             (Some(_), None) => {
@@ -65,6 +67,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             (None, _) => return Ok(()),
         };
+
         let is_refused = into.is_strict || (is_static && kind == CommandKind::Write);
         let mut report = match count {
             0 if into.is_strict => Report::new(state::NO_DATA_FOUND, "query returned no rows"),
@@ -75,11 +78,13 @@ impl<H: Host> Interpreter<'_, H> {
             }
             _ => return self.host.assign_row(&into.destination, row),
         };
+
         if self.program.options.prints_strict_parameters
             && let Some(parameters) = self.host.describe_parameters(&command)?
         {
             report = report.with(Item::Detail, format!("parameters: {parameters}"));
         }
+
         if is_refused || check == Some(ExtraCheck::Error) {
             return Err(H::error(report));
         }
@@ -120,9 +125,11 @@ impl<H: Host> Interpreter<'_, H> {
         let name = self.new_cursor_name(cursor)?;
         let unbound = || Self::error(state::SYNTAX_ERROR, "the cursor has no query");
         let bound = program.variables[cursor].cursor.as_ref().ok_or_else(unbound)?;
+
         for (parameter, argument) in bound.parameters.iter().zip(arguments) {
             self.host.assign_expression(&Target::whole_variable(*parameter), argument)?;
         }
+
         let name = self.host.open_cursor(name, &Command::Static(&bound.query), bound.scroll)?;
         self.host.set(cursor, Constant::Text(name.clone()));
         Ok(name)
@@ -136,6 +143,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             None => fetch.count,
         };
+
         let count = self.host.fetch(&name, (fetch.direction, distance), fetch.into.as_ref())?;
         self.set_row_count(count);
         Ok(())

@@ -17,6 +17,7 @@ impl Parser<'_> {
             arms.push((condition, self.statements()?));
         }
         let otherwise = if self.eat("else") { Some(self.statements()?) } else { None };
+
         self.expect("end")?;
         self.expect("if")?;
         Ok(StatementKind::If(Branches { arms, otherwise }))
@@ -26,12 +27,13 @@ impl Parser<'_> {
     pub(super) fn case_statement(&mut self) -> Result<StatementKind> {
         let outer = self.scope;
         let mut operand = None;
-        let mut arms = Vec::new();
         let hidden = format!("__Case__Variable_{}__", self.program.variables.len());
         if self.peek() != "when" {
             let value = self.expression(&["when"])?;
             operand = Some((self.declare(&hidden, Type { class: TypeClass::Any, ..Type::INTEGER }), value));
         }
+
+        let mut arms = Vec::new();
         while self.eat("when") {
             let mut condition = self.expression(&["then"])?;
             if operand.is_some() {
@@ -42,6 +44,7 @@ impl Parser<'_> {
             arms.push((condition, self.statements()?));
         }
         let otherwise = if self.eat("else") { Some(self.statements()?) } else { None };
+
         self.expect("end")?;
         self.expect("case")?;
         self.scope = outer;
@@ -52,11 +55,12 @@ impl Parser<'_> {
     pub(super) fn exit_statement(&mut self, continues: bool) -> Result<StatementKind> {
         let at = self.position;
         let name = if self.is_name(at) { Some(self.name()?) } else { None };
-        let found = self.program.visible_names(self.scope).find(|(_, entry)| match name {
+        let target = self.program.visible_names(self.scope).find(|(_, entry)| match name {
             Some(name) => entry.text == name && !matches!(entry.meaning, NameTarget::Variable(_)),
             None => entry.meaning == NameTarget::Loop,
         });
-        let (at, message) = match (found.map(|(label, entry)| (label, entry.meaning)), name) {
+
+        let (at, message) = match (target.map(|(label, entry)| (label, entry.meaning)), name) {
             (Some((_, NameTarget::Block)), Some(name)) if continues => {
                 (at, format!("block label \"{name}\" cannot be used in CONTINUE"))
             }
@@ -88,6 +92,7 @@ impl Parser<'_> {
         } else {
             LoopHead::Endless
         };
+
         self.expect("loop")?;
         let body = self.statements()?;
         self.expect("end")?;
@@ -104,6 +109,7 @@ impl Parser<'_> {
         while self.eat(",") || self.eat(".") {
             self.name()?;
         }
+
         let name = self.token(first).text.as_str();
         let is_single = self.position == first + 1;
         self.expect("in")?;
@@ -111,10 +117,12 @@ impl Parser<'_> {
             let message = format!("{kind} FOR loop must have only one target variable");
             if is_single { Ok(()) } else { Err(parser.error_at(first, state::SYNTAX_ERROR, message)) }
         };
+
         if self.peek() == "execute" {
             let query = self.query("loop")?;
             return Ok(LoopHead::Rows(self.loop_destination(first)?, query));
         }
+
         if let Some((cursor, behind)) = self.variable_at(self.position)
             && self.program.variables[cursor].data_type == Type::CURSOR
         {
@@ -127,6 +135,7 @@ impl Parser<'_> {
             let arguments = self.cursor_arguments(cursor)?;
             return Ok(LoopHead::Cursor { record: self.declare(name, Type::RECORD), cursor, arguments });
         }
+
         let reverse = self.position;
         let is_reverse = self.eat("reverse");
         let tokens = self.tokens_until(&["..", "loop"], SqlMode::Statement)?;
@@ -138,6 +147,7 @@ impl Parser<'_> {
             let variable = self.declare(name, Type::INTEGER);
             return Ok(LoopHead::Integers(Box::new(IntegerRange { variable, first: low, last, step, is_reverse })));
         }
+
         if is_reverse {
             return Err(self.error_at(reverse, state::SYNTAX_ERROR, "cannot specify REVERSE in query FOR loop"));
         }
@@ -162,12 +172,14 @@ impl Parser<'_> {
             let message = "loop variable of FOREACH must be a known variable or list of variables";
             return Err(Report::new(state::SYNTAX_ERROR, message).at(self.token(self.position).span.start));
         }
+
         let into = self.destination()?;
         let mut slice = 0;
         if self.eat("slice") {
             slice = self.peek().parse::<usize>().map_err(|_| self.syntax_error())?;
             self.position += 1;
         }
+
         self.expect("in")?;
         self.expect("array")?;
         Ok(LoopHead::Elements { into, slice, array: self.expression(&["loop"])? })

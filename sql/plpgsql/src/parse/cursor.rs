@@ -42,12 +42,14 @@ impl Parser<'_> {
         let parameters = variables[cursor].cursor.iter().flat_map(|bound| &bound.parameters);
         let names = Vec::from_iter(parameters.map(|id| variables[*id].name.clone()));
         let cursor = format!("cursor \"{}\"", variables[cursor].name);
+
         let refuse = |parser: &Self, at: usize, message: String| parser.error_at(at, state::SYNTAX_ERROR, message);
         match (names.is_empty(), self.eat("(")) {
             (true, true) => return Err(refuse(self, self.position - 1, format!("{cursor} has no arguments"))),
             (false, false) => return Err(refuse(self, self.position, format!("{cursor} has arguments"))),
             _ => {}
         }
+
         let mut arguments: Vec<Option<Sql>> = vec![None; names.len()];
         for number in 0..names.len() {
             let start = self.position;
@@ -61,11 +63,13 @@ impl Parser<'_> {
                 position = names.iter().position(|candidate| candidate == name).ok_or_else(unknown)?;
                 self.position += 1;
             }
+
             if arguments[position].is_some() {
                 let message =
                     format!("value for parameter \"{}\" of {cursor} specified more than once", names[position]);
                 return Err(refuse(self, start, message));
             }
+
             arguments[position] = Some(self.expression(&[",", ")"])?);
             match (number + 1 == names.len(), self.peek()) {
                 (false, ")") => return Err(refuse(self, self.position, format!("not enough arguments for {cursor}"))),
@@ -83,9 +87,11 @@ impl Parser<'_> {
         if self.position > start + 1 && !BEFORE_CURSOR.contains(&self.peek()) {
             return Err(self.error_near(self.position, "expected FROM or IN"));
         }
+
         self.position += usize::from(BEFORE_CURSOR.contains(&self.peek()));
         let cursor = self.cursor_variable()?;
         let into = if is_move { None } else { Some(self.expect("into").and_then(|()| self.destination())?) };
+
         let is_counted = matches!(direction, Direction::Forward | Direction::Backward);
         if !is_move && is_counted && (count > 1 || expression.is_some()) {
             let message = "FETCH statement cannot return multiple rows";
@@ -113,6 +119,7 @@ impl Parser<'_> {
             _ => return Ok((Direction::Forward, 1, Some(self.expression(&BEFORE_CURSOR)?))),
         };
         self.position += 1;
+
         let may_omit = matches!(keyword, "forward" | "backward");
         Ok(match count {
             Some(count) => (direction, count, None),

@@ -25,6 +25,7 @@ impl<'a> Parser<'a> {
         if !self.is_name(self.position) {
             return Ok(());
         }
+
         let end_label = self.name()?;
         let message = match self.program.names[label].text.as_str() {
             block_label if block_label == end_label => return Ok(()),
@@ -48,10 +49,12 @@ impl<'a> Parser<'a> {
                 self.expect(";")?;
             }
         }
+
         let line = self.line_of(self.position);
         self.expect("begin")?;
         let body = self.statements()?;
         let exceptions = if self.eat("exception") { Some(self.exception_section()?) } else { None };
+
         self.expect("end")?;
         self.end_label(label)?;
         Ok(Block { label, line, variables, body, exceptions })
@@ -73,6 +76,7 @@ impl<'a> Parser<'a> {
     fn declaration(&mut self) -> Result<Option<VariableId>> {
         let line = self.line_of(self.position);
         let name = self.new_name()?;
+
         if self.eat("alias") {
             self.expect("for")?;
             let parts = self.dotted_name(self.position);
@@ -85,6 +89,7 @@ impl<'a> Parser<'a> {
             self.add_name(name, NameTarget::Variable(id));
             return Ok(None);
         }
+
         let is_cursor = matches!(self.peek(), "cursor" | "scroll" | "no");
         let id = if is_cursor { self.cursor_declaration(name)? } else { self.variable_declaration(name)? };
         self.program.variables[id].line = line;
@@ -101,6 +106,7 @@ impl<'a> Parser<'a> {
             data_type.collation =
                 self.resolver.collation(&parts, data_type).map_err(|error| error.at(keyword.span.start))?;
         }
+
         let constraint = self.position;
         let is_not_null = self.eat("not");
         if is_not_null {
@@ -112,6 +118,7 @@ impl<'a> Parser<'a> {
             let message = format!("variable \"{name}\" must have a default value, since it's declared NOT NULL");
             return Err(self.error_at(constraint, state::NULL_VALUE_NOT_ALLOWED, message));
         }
+
         let id = self.declare(name, data_type);
         let variable = &mut self.program.variables[id];
         variable.is_constant = is_constant;
@@ -132,6 +139,7 @@ impl<'a> Parser<'a> {
     fn cursor_declaration(&mut self, name: &str) -> Result<VariableId> {
         let scroll = self.scroll_option()?;
         self.expect("cursor")?;
+
         let label = self.enter_scope(name, NameTarget::Block);
         let mut parameters = Vec::new();
         while self.eat(if parameters.is_empty() { "(" } else { "," }) {
@@ -142,11 +150,13 @@ impl<'a> Parser<'a> {
         if !parameters.is_empty() {
             self.expect(")")?;
         }
+
         if !self.eat("is") {
             self.expect("for")?;
         }
         let query = self.sql_statement(";")?;
         self.leave_scope(label);
+
         let id = self.declare(name, Type::CURSOR);
         self.program.variables[id].cursor = Some(BoundCursor { query, parameters, scroll });
         Ok(id)
@@ -168,8 +178,9 @@ impl<'a> Parser<'a> {
         if parts.is_empty() || self.keyword(word - 1) != "%" {
             return Ok(None);
         }
+
         let names = Vec::from_iter(parts.iter().map(|part| (*part).to_owned()));
-        let found = match (self.keyword(word), self.variable_at(self.position)) {
+        let data_type = match (self.keyword(word), self.variable_at(self.position)) {
             ("type", Some((id, _))) => Some(self.program.variables[id].data_type),
             ("type", None) => self.resolver.data_type(&TypeName::Column(names))?,
             ("rowtype", _) => {
@@ -178,10 +189,11 @@ impl<'a> Parser<'a> {
             }
             _ => None,
         };
-        if found.is_some() {
+
+        if data_type.is_some() {
             self.position = word + 1;
         }
-        Ok(found)
+        Ok(data_type)
     }
 
     /// Parses the ARRAY or the brackets that may follow `%TYPE` or `%ROWTYPE`. The bounds have no effect.
@@ -192,6 +204,7 @@ impl<'a> Parser<'a> {
             self.position += usize::from(self.peek().parse::<u32>().is_ok());
             self.expect("]")?;
         }
+
         if !is_array {
             return Ok(element);
         }
@@ -214,10 +227,11 @@ impl<'a> Parser<'a> {
         if self.position == start {
             return Err(self.error_near(self.position, "missing data type declaration"));
         }
+
         let text = self.text(start..self.position);
         let offset = self.token(start).span.start;
         match self.resolver.data_type(&TypeName::Written(text.to_owned())) {
-            Ok(found) => found.ok_or_else(|| self.error_near(start, "syntax error")),
+            Ok(data_type) => data_type.ok_or_else(|| self.error_near(start, "syntax error")),
             Err(error) => {
                 let position = offset + error.position.unwrap_or(0);
                 Err(error.at(position))
@@ -231,6 +245,7 @@ impl<'a> Parser<'a> {
             self.program.variables[id].is_constant = true;
             id
         });
+
         let mut handlers = Vec::new();
         while handlers.is_empty() || self.peek() == "when" {
             self.expect("when")?;

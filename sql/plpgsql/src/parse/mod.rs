@@ -149,6 +149,7 @@ pub fn parse(
         depth: 0,
         line_ends: source.match_indices('\n').map(|(at, _)| at).collect(),
     };
+
     match parser.parse_function() {
         Ok(()) => Ok(parser.program),
         Err(error) if error.position.is_some() && signature.is_validated => Err(error),
@@ -189,19 +190,25 @@ impl<'a> Parser<'a> {
                 self.add_name(name, NameTarget::Variable(id));
             }
         }
+
         self.program.found_variable = self.declare("found", Type::BOOLEAN);
         self.program.missing_return = match signature.returns {
             Returns::Value if !signature.is_set => Some("control reached end of function without RETURN"),
             Returns::Trigger => Some("control reached end of trigger procedure without RETURN"),
             _ => None,
         };
+
         while self.eat("#") {
             self.parse_compile_option()?;
         }
+
         let label = self.label()?;
         self.program.body = self.block(label)?;
         self.eat(";");
-        if self.is_end() { Ok(()) } else { Err(self.syntax_error()) }
+        if !self.is_end() {
+            return Err(self.syntax_error());
+        }
+        Ok(())
     }
 
     fn parse_compile_option(&mut self) -> Result<()> {

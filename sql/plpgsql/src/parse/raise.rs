@@ -71,6 +71,7 @@ impl Parser<'_> {
         if self.peek() == ";" {
             return Ok(StatementKind::Raise(Box::new(raise)));
         }
+
         raise.level = self.parse_one_of(&LEVELS).and_then(|(_, level)| level);
         let token = self.token(self.position);
         if token.kind == TokenKind::String {
@@ -85,6 +86,7 @@ impl Parser<'_> {
             let name = self.name()?;
             raise.condition = self.condition_states(name)?.into_iter().next().map(|code| (name.to_owned(), code));
         }
+
         while self.eat(if raise.options.is_empty() { "using" } else { "," }) {
             let option = self.parse_one_of(&RAISE_OPTIONS);
             let (keyword, item) =
@@ -94,6 +96,7 @@ impl Parser<'_> {
             }
             raise.options.push((keyword, item, self.expression(&[",", ";"])?));
         }
+
         let placeholders = raise.format.len().saturating_sub(1);
         if self.peek() == ";" && placeholders != raise.arguments.len() {
             let how = if placeholders > raise.arguments.len() { "few" } else { "many" };
@@ -105,9 +108,10 @@ impl Parser<'_> {
     /// Parses the rest of GET DIAGNOSTICS.
     pub(super) fn diagnostics_statement(&mut self) -> Result<StatementKind> {
         let start = self.position - 1;
-        let mut items = Vec::new();
         let is_stacked = !self.eat("current") && self.eat("stacked");
         self.expect("diagnostics")?;
+
+        let mut items = Vec::new();
         while items.is_empty() || self.eat(",") {
             let at = self.position;
             let target = self.named_target()?;
@@ -116,6 +120,7 @@ impl Parser<'_> {
                 let message = format!("\"{}\" is not a scalar variable", variable.name);
                 return Err(self.error_at(at, state::SYNTAX_ERROR, message));
             }
+
             if !self.eat(":=") {
                 self.expect("=")?;
             }
@@ -125,6 +130,7 @@ impl Parser<'_> {
             if matches!(item, Diagnostic::RoutineOid) {
                 self.resolver.check_newer_syntax("PG_ROUTINE_OID")?;
             }
+
             let area = match (item, is_stacked) {
                 (Diagnostic::RowCount | Diagnostic::RoutineOid, true) => "STACKED",
                 (Diagnostic::Stacked(_), false) => "CURRENT",

@@ -18,6 +18,7 @@ impl Parser<'_> {
             SqlMode::Statement => ("statement", "missing SQL statement"),
             SqlMode::Expression | SqlMode::Assignment => ("expression", "missing expression"),
         };
+
         while depth > 0 || !ends.contains(&self.peek()) {
             let stops = self.is_end() || self.peek() == ";";
             match self.peek() {
@@ -34,7 +35,11 @@ impl Parser<'_> {
             }
             self.position += 1;
         }
-        if self.position == start { Err(self.error_near(self.position, missing)) } else { Ok(start..self.position) }
+
+        if self.position == start {
+            return Err(self.error_near(self.position, missing));
+        }
+        Ok(start..self.position)
     }
 
     pub(super) fn new_sql(&mut self, text: &str, mode: SqlMode) -> Sql {
@@ -124,6 +129,7 @@ impl Parser<'_> {
         let mut blanks = 0..0;
         let kind = self.keyword(first + if self.keyword(first + 1) == "or" { 3 } else { 1 });
         let is_routine = self.peek() == "create" && matches!(kind, "function" | "procedure");
+
         // A semicolon does not end the statement within a rule's actions or a BEGIN ATOMIC body.
         let mut brackets = 0_usize;
         let mut blocks = 0_usize;
@@ -150,6 +156,7 @@ impl Parser<'_> {
             }
             self.position += 1;
         }
+
         let start = self.token(first).span.start;
         let end = self.token(self.position).span.start;
         let text = match into {
@@ -187,6 +194,7 @@ impl Parser<'_> {
                 };
                 return Err(self.error_at(at, state::SYNTAX_ERROR, message));
             }
+
             targets.push(target);
             if !self.eat(",") {
                 return Ok(Destination::List(targets));
@@ -213,12 +221,16 @@ impl Parser<'_> {
             while self.eat("[") {
                 subscripts.push(self.subscript()?);
             }
-            target.path.extend((!subscripts.is_empty()).then_some(Step::Subscripts(subscripts)));
+            if !subscripts.is_empty() {
+                target.path.push(Step::Subscripts(subscripts));
+            }
+
             if !self.eat(".") {
                 break;
             }
             target.path.push(Step::Field(self.name()?.to_owned()));
         }
+
         if !self.eat(":=") {
             self.expect("=")?;
         }

@@ -12,6 +12,7 @@ impl Parser<'_> {
         if self.depth == MAX_NESTING {
             return Err(self.error_at(self.position, state::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
         }
+
         self.depth += 1;
         let mut statements = Vec::new();
         while self.is_assignment() || !matches!(self.peek(), "end" | "else" | "elsif" | "elseif" | "when" | "exception")
@@ -22,6 +23,7 @@ impl Parser<'_> {
             self.expect(";")?;
         }
         self.depth -= 1;
+
         Ok(statements)
     }
 
@@ -101,6 +103,7 @@ impl Parser<'_> {
                 )),
             };
         }
+
         let (state, function) = match returns {
             _ if self.signature.is_set => (state::DATATYPE_MISMATCH, "function returning set"),
             Returns::Value | Returns::Trigger => return self.expression(&[";"]).map(Some).map(StatementKind::Return),

@@ -42,6 +42,7 @@ fn quote_numbers(text: &str) -> String {
         if std::mem::replace(&mut is_in_number, is_number) != is_number {
             quoted.push('"');
         }
+
         is_in_string ^= letter == '"' && !is_escaped;
         is_escaped = is_in_string && letter == '\\' && !is_escaped;
         quoted.push(letter);
@@ -98,6 +99,7 @@ pub fn write(geometry: &Geometry, decimals: i32, options: i32) -> Result<String>
     {
         return Err(unsupported("a nested collection in GeoJSON"));
     }
+
     let authority = match geometry.srid {
         0 => None,
         _ if options & LONG_CRS != 0 => Some("urn:ogc:def:crs:EPSG::"),
@@ -107,12 +109,14 @@ pub fn write(geometry: &Geometry, decimals: i32, options: i32) -> Result<String>
     if let Some(authority) = authority {
         header += &format!(r#""crs":{{"type":"name","properties":{{"name":"{authority}{}"}}}},"#, geometry.srid);
     }
+
     if options & BOX != 0 {
         let bounds = geometry.shape.bounds().unwrap_or_default();
         let places = decimals.clamp(0, 20) as usize;
         let corners = bounds.min[..axes.count()].iter().chain(&bounds.max[..axes.count()]);
         header += &format!(r#""bbox":[{}],"#, join(corners, ",", |number| format!("{number:.places$}")));
     }
+
     Ok(write_object(&geometry.shape, &header, &|at| format!("[{}]", coordinates(*at, axes, decimals, ","))))
 }
 

@@ -96,6 +96,7 @@ pub fn svg(shape: &Shape, is_relative: bool, decimals: i32) -> String {
         };
         join(0..path.len(), " ", step)
     };
+
     match shape {
         Shape::Point(point) => join(point, "", |at| {
             let centre = if is_relative { "" } else { "c" };

@@ -21,6 +21,7 @@ pub fn parse(text: &str) -> Result<Geometry> {
         Some(b'{') => geojson::parse(rest, 0)?,
         _ => wkt::parse(rest)?,
     };
+
     match srid {
         Some(srid) => geometry.with_srid(srid),
         None => Ok(geometry),
@@ -33,11 +34,13 @@ pub fn number(value: f64, decimals: i32) -> String {
     if !value.is_finite() {
         return if value.is_nan() { "NaN".into() } else { format!("{}Infinity", if value < 0.0 { "-" } else { "" }) };
     }
+
     let has_exponent = value != 0.0 && (value.abs() <= 1e-8 || value.abs() >= 1e15);
     let text = if has_exponent { format!("{:e}", value.abs()) } else { value.abs().to_string() };
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, ""));
     let digits = round_decimal(digits, usize::try_from(decimals).unwrap_or(0));
     let sign = if value < 0.0 && digits != "0" { "-" } else { "" };
+
     match exponent {
         "" => format!("{sign}{digits}"),
         _ => format!("{sign}{digits}e{}{exponent}", if exponent.starts_with('-') { "" } else { "+" }),
@@ -49,9 +52,11 @@ fn round_decimal(text: &str, decimals: usize) -> String {
     let Some((kept, dropped)) = fraction.split_at_checked(decimals).filter(|(_, dropped)| !dropped.is_empty()) else {
         return text.to_owned();
     };
+
     // The text has at most 17 significant digits.
     let scaled = format!("{whole}{kept}").parse::<u64>().unwrap_or(0);
     let rounded = scaled + u64::from(dropped > "5" || (dropped == "5" && scaled % 2 == 1));
+
     let padded = format!("{rounded:0width$}", width = decimals + 1);
     let (whole, fraction) = padded.split_at(padded.len() - decimals);
     format!("{whole}.{}", fraction.trim_end_matches('0')).trim_end_matches('.').to_owned()
@@ -76,6 +81,7 @@ pub fn parse_box(text: &str, has_z: bool) -> Result<Bounds> {
             _ => None,
         }
     };
+
     let upper = text.trim_ascii().to_ascii_uppercase();
     let start = if has_z { "BOX3D(" } else { "BOX(" };
     let corners = upper.strip_prefix(start).and_then(|rest| rest.strip_suffix(')')?.split_once(','));
@@ -95,22 +101,26 @@ pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// Further characters would tell nothing about a double-precision number.
     const MAX_CHARACTERS: usize = 100;
+
     let Some(bounds) = shape.bounds() else { return Ok(None) };
     let mut cell = Bounds { min: [-180.0, -90.0, 0.0], max: [180.0, 90.0, 0.0] };
     if !cell.contains(bounds) {
         return Err(invalid("Geohash requires inputs in decimal degrees"));
     }
-    let wanted = usize::try_from(characters).ok().filter(|count| *count > 0);
+
+    let requested_length = usize::try_from(characters).ok().filter(|count| *count > 0);
     let mut hash = String::new();
-    for place in 0..wanted.unwrap_or(MAX_GEOHASH).min(MAX_CHARACTERS) {
+    for place in 0..requested_length.unwrap_or(MAX_GEOHASH).min(MAX_CHARACTERS) {
         let mut code = 0;
         for axis in (5 * place..5 * place + 5).map(|bit| bit % 2) {
             let middle = cell.min[axis].midpoint(cell.max[axis]);
             let is_upper = bounds.min[axis].midpoint(bounds.max[axis]) >= middle;
-            (if is_upper { &mut cell.min } else { &mut cell.max })[axis] = middle;
+            let corner = if is_upper { &mut cell.min } else { &mut cell.max };
+            corner[axis] = middle;
             code = 2 * code + usize::from(is_upper);
         }
-        if wanted.is_none() && !cell.contains(bounds) {
+
+        if requested_length.is_none() && !cell.contains(bounds) {
             break;
         }
         hash.push(char::from(ALPHABET[code]));

@@ -66,12 +66,14 @@ impl Reader<'_> {
             [order @ (0 | 1)] if depth <= MAX_DEPTH => order == 1,
             _ => return Err(invalid("invalid WKB")),
         };
+
         let code = u32::from_le_bytes(self.take()?);
         let srid = if code & HAS_SRID != 0 { i32::from_le_bytes(self.take()?) } else { 0 };
         let thousands = (code & 0xffff) / 1000;
         let base = (code & 0xffff) % 1000;
         let axes =
             Axes { has_z: code & HAS_Z != 0 || thousands & 1 != 0, has_m: code & HAS_M != 0 || thousands & 2 != 0 };
+
         let path = |reader: &mut Self| reader.list(|reader| reader.position(axes));
         let shape = match Kind::from_code(base).filter(|_| thousands < 4) {
             None if (8..=17).contains(&base) => return Err(unsupported("a curve or a surface in WKB")),
@@ -83,6 +85,7 @@ impl Reader<'_> {
             Some(Kind::Polygon) => Shape::Polygon(self.list(path)?),
             Some(kind) => Shape::Multi(kind, self.list(|reader| reader.member(kind, axes, depth + 1))?),
         };
+
         if matches!(&shape, Shape::Polygon(rings) if rings.iter().any(Vec::is_empty)) {
             return Err(invalid("Polygon must have at least four points in each ring"));
         }
@@ -128,11 +131,13 @@ impl Writer {
         let (z, m) = if self.is_extended { (HAS_Z, HAS_M) } else { (1000, 2000) };
         let flags = [(self.axes.has_z, z), (self.axes.has_m, m), (srid != 0, HAS_SRID)];
         let code = shape.kind() as u32 + flags.iter().map(|(is_set, flag)| u32::from(*is_set) * flag).sum::<u32>();
+
         self.put([u8::from(self.is_little_endian)]);
         self.put(code.to_le_bytes());
         if srid != 0 {
             self.put(srid.to_le_bytes());
         }
+
         match shape {
             Shape::Point(position) => self.position(&position.unwrap_or(EMPTY)),
             Shape::Line(line) => self.list(line, Self::position),

@@ -27,6 +27,7 @@ pub fn parse(text: &str) -> Result<Geometry> {
     if !parser.rest.is_empty() {
         return Err(syntax_error());
     }
+
     shape.check_paths()?;
     let geometry = Geometry { srid: 0, axes: parser.axes.unwrap_or_default(), shape };
     geometry.check_limits()?;
@@ -69,6 +70,7 @@ impl<'a> Parser<'a> {
                 .filter(|word| !word.is_empty())
         });
         let numbers = words.map(|word| word.parse::<f64>().map_err(|_| syntax_error())).collect::<Result<Vec<_>>>()?;
+
         let (position, axes) = match numbers[..] {
             [x, y] => (Position::xy(x, y), Axes::XY),
             [x, y, m] if self.axes == Some(Axes::XYM) => (Position { x, y, z: 0.0, m }, Axes::XYM),
@@ -76,7 +78,9 @@ impl<'a> Parser<'a> {
             [x, y, z, m] => (Position { x, y, z, m }, Axes::XYZM),
             _ => return Err(syntax_error()),
         };
-        self.set_axes(axes).map(|()| position)
+
+        self.set_axes(axes)?;
+        Ok(position)
     }
 
     /// Reads `EMPTY`, or items in parentheses.
@@ -100,6 +104,7 @@ impl<'a> Parser<'a> {
         let name = word.trim_end_matches("EMPTY").trim_end_matches(['Z', 'M']);
         let kind = Kind::named(name)?.filter(|_| depth <= MAX_DEPTH).ok_or_else(syntax_error)?;
         self.rest = &start[name.len()..];
+
         if let Some(axes) = [Axes::XYZM, Axes::XYZ, Axes::XYM].into_iter().find(|axes| self.eat(axes.suffix())) {
             self.set_axes(axes)?;
         }

@@ -46,6 +46,7 @@ impl KeyDecoder {
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
             decoder.columns.push(*column);
             let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
+
             // Leave the primary key columns to the row key's decoder. In an index key, long values may be truncated.
             let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
             let target = |(at, slot): (usize, usize)| KeyTarget {
@@ -109,25 +110,23 @@ impl RowDecoder {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
         key.shards = Shards::new(table.hash_shards);
         key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
+
         for (at, slot) in wanted_columns {
             let column = &table.columns[at];
-            let column_type = table.columns[at].column_type;
+            let column_type = column.column_type;
             match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_decodable_from_key(column)) {
                 Some(place) => key.targets.push(KeyTarget { key_position: place, slot, column_type }),
-                None => {
-                    let is_opaque = column_type.is_opaque();
-                    let missing = column.missing.clone();
-                    fields.push(FieldTarget {
-                        id: column.id,
-                        slot,
-                        column_type,
-                        is_opaque,
-                        missing_value: missing,
-                        enum_label_cache: Vec::new(),
-                    });
-                }
+                None => fields.push(FieldTarget {
+                    id: column.id,
+                    slot,
+                    column_type,
+                    is_opaque: column_type.is_opaque(),
+                    missing_value: column.missing.clone(),
+                    enum_label_cache: Vec::new(),
+                }),
             }
         }
+
         key.targets.sort_unstable_by_key(|target| target.key_position);
         fields.sort_unstable_by_key(|target| target.id);
         RowDecoder { key, fields }
@@ -146,12 +145,14 @@ impl RowDecoder {
         if self.fields.is_empty() {
             return Ok(());
         }
+
         let mut fields = Fields::new(StoredValue::Lent(value))?;
         let mut field = fields.next_field()?;
         for target in &self.fields {
             while field.is_some_and(|(id, _)| id < target.id) {
                 field = fields.next_field()?;
             }
+
             let out = &mut out[target.slot];
             match (field, &target.missing_value) {
                 (Some((id, payload)), _) if id == target.id => target.decode_into(payload, out)?,
@@ -173,15 +174,15 @@ impl RowDecoder {
             if target.column_type.pg_type.row().category != 'E' {
                 continue;
             }
+
             let mut fields = Fields::new(StoredValue::Lent(value))?;
             while let Some(field) = fields.next_field()? {
                 if let (id, Payload::Bytes(bytes)) = field
                     && id == target.id
                     && target.enum_label_cache.iter().all(|(candidate, _)| candidate != bytes)
                 {
-                    target
-                        .enum_label_cache
-                        .push((bytes.to_vec(), values::opaque_value(bytes, target.column_type.pg_type)?));
+                    let label = values::opaque_value(bytes, target.column_type.pg_type)?;
+                    target.enum_label_cache.push((bytes.to_vec(), label));
                 }
             }
         }
@@ -256,9 +257,11 @@ mod tests {
             let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
             let codec = TableCodec::new(&table);
             let row = [datum.clone(), datum.clone(), Datum::Null, datum];
+
             let mut out = vec![Value::Text("before".into()); 4];
             let decoder = RowDecoder::new(&table, [(3, 0), (0, 1), (3, 2), (2, 3)]);
             decoder.decode(&codec.key(&row).unwrap(), &codec.value(&row).unwrap(), &mut out).unwrap();
+
             let texts = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &session_snapshot).unwrap()));
             assert_eq!(texts, [Some(text.into()), Some(text.into()), Some(text.into()), None]);
         }

@@ -198,6 +198,7 @@ impl TermKind {
         if index.entries != IndexEntryKind::ClassTerms {
             return keys.iter().map(|key| TermKind::for_entry_kind(index.entries, key.gives().pg_type.oid())).collect();
         }
+
         let kind = |(key, clauses): (&Expression, catalog::descriptor::expression::KeyClauses)| {
             let type_oid = key.gives().pg_type.oid();
             let has_trigrams = clauses.class.is_some_and(|class| pg::terms::is_trigram_class(&class.name));
@@ -248,8 +249,11 @@ struct IndexExpressions {
 
 fn sort_type(column_type: ColumnType, order: KeyOrder) -> Option<u32> {
     let own_oid = column_type.pg_type.oid();
-    let base = (order.by_sort_key && column_type.is_opaque() && !pg::types::is_of_extension(own_oid))
-        .then(|| column_type.pg_type.below_domains())?;
+    if !order.by_sort_key || !column_type.is_opaque() || pg::types::is_of_extension(own_oid) {
+        return None;
+    }
+
+    let base = column_type.pg_type.below_domains();
     // Text needs no sort key: its bytes already sort correctly. Storing the text itself also allows prefix searches.
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
@@ -267,12 +271,14 @@ impl IndexExpressions {
             .as_ref()
             .map(|exclusion| exclusion::ExclusionOperators::new(table, index, exclusion, &keys))
             .transpose()?;
+
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.fold_constants(pg::fold::expression)).collect(),
             predicate: predicate.as_ref().map(|predicate| predicate.fold_constants(pg::fold::condition)),
             inverted,
             terms: terms.clone(),
         });
+
         let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
         let sort_types =
             keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
@@ -309,12 +315,14 @@ impl IndexExpressions {
         {
             return Ok(Vec::new());
         }
+
         if !self.is_inverted {
             let columns =
                 self.keys.iter().enumerate().map(|(at, key)| self.to_stored_form(at, key.eval(row, evaluator)?));
             return Ok(vec![columns.collect::<SqlResult<_>>()?]);
         }
-        let mut all = self.exclusion_entries(row, evaluator)?;
+
+        let mut entries = self.exclusion_entries(row, evaluator)?;
         for (at, key) in self.keys.iter().enumerate() {
             let Some(kind) = self.terms[at] else { continue };
             let value = values::value(&key.eval(row, evaluator)?, key.gives())?;
@@ -330,9 +338,9 @@ impl IndexExpressions {
                     pg::eval::class_terms::scalar(key.gives().pg_type.oid(), &value)?.into_iter().collect()
                 }
             };
-            all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
+            entries.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
         }
-        Ok(all)
+        Ok(entries)
     }
 }
 
@@ -391,6 +399,7 @@ impl IndexCodec {
             }
             Ok(computed)
         });
+
         let types: Vec<PgType> = match &computed {
             _ if index.entries == IndexEntryKind::Vectors => Vec::new(),
             Ok(computed) if computed.is_inverted => vec![PgType::Int2, PgType::Bytea],
@@ -402,6 +411,7 @@ impl IndexCodec {
             }
             Err(_) => index.keys.iter().map(|key| key.column_type.key_type()).collect(),
         };
+
         let column = |(at, pg_type): (usize, PgType)| {
             let key = index.keys.get(at).filter(|_| index.entries == IndexEntryKind::Values);
             let KeyOrder { descending, nulls_first, has_key_prefix, .. } = key.map(|key| key.order).unwrap_or_default();
@@ -409,6 +419,7 @@ impl IndexCodec {
             (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix, collator })
         };
         let columns = types.into_iter().enumerate().map(column).collect();
+
         let descriptor = IndexDescriptor {
             id: index.id,
             name: index.name.clone(),
@@ -425,6 +436,7 @@ impl IndexCodec {
             only_pruned: index.only_pruned,
             hash_shards: 0,
         };
+
         let form = KeyForm { storage_id: table.storage_id, index: index.id, columns, shards: Shards::default() };
         IndexCodec { descriptor, form, row_shards: row_shards(table), expressions: Some(Arc::new(computed)), vector }
     }
@@ -479,11 +491,13 @@ impl IndexCodec {
                 && !self.calls_users()
                 && definition.predicate.iter().all(|test| only_excludes_nulls(test, columns))
         });
+
         let has_same_equality = |place: usize, at: usize| {
             let key = self.form.columns[place].1;
             let column = KeyColumn::of(&table.columns[at]);
             key.collator == column.collator || !(key.merges_texts() || column.merges_texts())
         };
+
         let position = |place| match self.expressions {
             None => Some(self.form.position(place)),
             Some(_) => self.key_column(place).filter(|at| has_all_rows && has_same_equality(place, *at)),
@@ -548,8 +562,11 @@ impl IndexCodec {
     /// Returns the number of characters to which this index truncates the texts in `column`, or `None` if it stores
     /// them whole. Values of type `character` are never truncated, because that could change their sort order.
     pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
-        (self.expressions.is_some() && !self.descriptor.unique && !column.trims_blanks() && column.collator.is_none())
-            .then_some(KEPT_CHARACTERS)
+        let is_truncated = self.expressions.is_some()
+            && !self.descriptor.unique
+            && !column.trims_blanks()
+            && column.collator.is_none();
+        is_truncated.then_some(KEPT_CHARACTERS)
     }
 
     /// Truncates a text value to the number of characters that the index stores. Returns other values unchanged.
@@ -574,16 +591,16 @@ impl IndexCodec {
     pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
         self.check()?;
         let Some(computed) = self.compiled_expressions() else { return Ok(vec![self.entry_of(row, row_key)?]) };
+
         if self.vector.is_some() {
             let entry = |key: &Datum| Ok(Entry { value: vector::entry_value(key)?, ..self.entry_of(&[], row_key)? });
             return computed.evaluate_keys(row, evaluator)?.iter().flatten().map(entry).collect();
         }
+
         let entry = |values: Vec<Datum>| {
             let columns = values.into_iter().zip(&self.form.columns);
-            self.entry_of(
-                &Vec::from_iter(columns.map(|(value, (_, column))| self.truncate_text(value, *column))),
-                row_key,
-            )
+            let values = Vec::from_iter(columns.map(|(value, (_, column))| self.truncate_text(value, *column)));
+            self.entry_of(&values, row_key)
         };
         computed.evaluate_keys(row, evaluator)?.into_iter().map(entry).collect()
     }
@@ -604,9 +621,12 @@ impl IndexCodec {
         mut sink: impl FnMut(&[u8], &[u8], bool),
     ) -> SqlResult<()> {
         if self.expressions.is_some() {
-            self.entries(row, row_key, evaluator)?.iter().for_each(|it| sink(&it.key, &it.value, it.unique));
+            for entry in self.entries(row, row_key, evaluator)? {
+                sink(&entry.key, &entry.value, entry.unique);
+            }
             return Ok(());
         }
+
         scratch.clear();
         let suffix = self.encode_key(row, row_key, scratch)?;
         let key_len = scratch.len();
@@ -640,18 +660,24 @@ impl IndexCodec {
         row_key: &'a [u8],
         key: &mut impl ByteBuffer,
     ) -> SqlResult<Option<&'a [u8]>> {
-        [SQL_KEYSPACE, self.form.storage_id, self.form.index].into_iter().for_each(|part| key.put_u32(part));
-        let mut null = false;
+        for part in [SQL_KEYSPACE, self.form.storage_id, self.form.index] {
+            key.put_u32(part);
+        }
+
+        let mut has_null = false;
         for (at, column) in &self.form.columns {
-            null |= row[*at].is_null();
+            has_null |= row[*at].is_null();
             key::encode(&row[*at], *column, key);
         }
-        let unique = self.descriptor.is_strict() && !(null && self.descriptor.nulls_distinct);
+
+        let unique = self.descriptor.is_strict() && !(has_null && self.descriptor.nulls_distinct);
         let suffix = self.row_shards.map(|(shards, _)| shards).unwrap_or_default().values_in(row_key);
         if !unique {
             key.put_slice(suffix);
         }
-        finish_key(key, self.form.shards, &self.form.columns).map(|()| unique.then_some(suffix))
+
+        finish_key(key, self.form.shards, &self.form.columns)?;
+        Ok(unique.then_some(suffix))
     }
 
     /// Returns the guard key of the unique value `key` (from [`KeyForm::key_of`]). A transaction locks the guard key
@@ -679,6 +705,7 @@ impl IndexCodec {
         if *version != VERSION {
             return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}")));
         }
+
         let mut rest = suffix;
         if rest.is_empty() {
             rest = self.form.shards.values_in(key);
@@ -686,8 +713,11 @@ impl IndexCodec {
                 key::skip(&mut rest, *column)?;
             }
         }
+
         row.reserve(PREFIX_LEN + rest.len());
-        [SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX].into_iter().for_each(|part| row.put_u32(part));
+        for part in [SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX] {
+            row.put_u32(part);
+        }
         row.put_slice(rest);
         if let Some((shards, first)) = self.row_shards {
             shards.assign(row, first);
@@ -717,6 +747,7 @@ impl IndexCodec {
             let types = [Bool, Int2, Int4, Int8, Date, Timestamp, TimestampTz, Uuid, Bytea, Text, Varchar];
             types.contains(&column.column_type.pg_type) && !column.column_type.is_opaque() && column.collator.is_none()
         };
+
         self.expressions.is_none()
             && positions().all(is_exact)
             && needed_columns.iter().enumerate().all(|(at, is_needed)| !is_needed || positions().any(|key| key == at))
@@ -741,6 +772,7 @@ fn label(text: &str, table: &TableDescriptor) -> String {
         let stored = SessionSnapshot::without_path();
         let (catalog, exprs) = table.family.callable.catalog().analyze_clause(table, clause, text, &stored).ok()?;
         let expr = exprs.first()?;
+
         let rows = Rows::Table(pg::oids::oid_of(table.id));
         let reader = SessionSnapshot::default();
         let deparser = Deparser::display(&catalog, &reader, true);
@@ -776,6 +808,7 @@ mod tests {
             only_pruned: false,
             hash_shards: 0,
         };
+
         let column = |id: u32, pg_type: PgType| ColumnDescriptor::new(id, format!("c{id}"), pg_type.plain());
         let columns = vec![column(1, PgType::Int8), column(2, PgType::Int4), column(3, PgType::Text)];
         TableDescriptor { storage_id: 101, indexes: vec![index], ..TableDescriptor::new(100, "t", columns, vec![0]) }
@@ -787,15 +820,18 @@ mod tests {
             let table = table(unique);
             let rows = TableCodec::new(&table);
             let index = IndexCodec::new(&table, &table.indexes[0]);
+
             for values in [[Datum::Int4(5), Datum::text("x")], [Datum::Null, Datum::text("")]] {
                 let row = [vec![Datum::Int8(-3)], values.to_vec()].concat();
                 let key = rows.key(&row).unwrap();
                 let entry = index.entry(&row, &key, &*crate::expression::DEFAULT_SETTINGS).unwrap().unwrap();
+
                 assert_eq!(entry.unique, unique && !values[0].is_null());
                 assert_eq!(index.row_key(&entry.key, &entry.value).unwrap(), key);
                 assert_eq!(index.values(&entry.key).unwrap(), values);
                 assert!(index.form().range().contains(&entry.key) && !table.rows().contains(&entry.key));
                 assert!(entry.key.starts_with(&index.form().key_of(&values[..1]).unwrap()));
+
                 // A guard key, which is locked during a uniqueness check, must lie within the index's key range. No
                 // index entry may start with it.
                 let all = index.form().key_of(&values).unwrap();
@@ -803,6 +839,7 @@ mod tests {
                 assert!(index.form().range().contains(&guard) && guard > entry.key && !entry.key.starts_with(&guard));
                 assert!(index.values(&guard).is_err() && guard.ends_with(&all[PREFIX_LEN..]));
             }
+
             assert!(index.row_key(b"", b"").is_err() && index.row_key(b"x", &[VERSION]).is_err());
         }
     }

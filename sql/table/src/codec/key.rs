@@ -118,6 +118,7 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
         let null = if column.nulls_first { NULL_FIRST } else { NULL_LAST };
         out.put_u8(if datum.is_null() { null } else { NOT_NULL });
     }
+
     let start = out.len();
     match datum {
         _ if let Some(collator) = column.collator => encode_collated(datum, collator, column.trims_blanks(), out),
@@ -125,8 +126,11 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
         _ if column.pg_type.is_known() || datum.is_null() => encode_value(datum, out),
         _ => encode_opaque(datum, column, out),
     }
+
     if column.descending {
-        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut out[start..] {
+            *byte = !*byte;
+        }
     }
 }
 
@@ -162,8 +166,9 @@ fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
     if column.has_prefix() {
         encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);
     }
+
     // Bytes that are not a valid value of the type have no canonical form, and are encoded unchanged.
-    let canonical = (!pg::keys::is_bytewise(oid)).then(|| pg::keys::canonical(oid, &bytes).ok()).flatten();
+    let canonical = if pg::keys::is_bytewise(oid) { None } else { pg::keys::canonical(oid, &bytes).ok() };
     encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
 }
 
@@ -208,20 +213,25 @@ fn encode_numeric(value: &Decimal, out: &mut impl ByteBuffer) {
     if value.is_zero() || value.is_nan() {
         return out.put_u8(if value.is_nan() { NAN } else { ZERO });
     }
+
     out.put_u8(if value.mantissa() < 0 { NEGATIVE } else { POSITIVE });
     let start = out.len();
     let digits = value.mantissa().unsigned_abs().to_string();
     // value = 0.d1d2d3… × 10^exponent
     let exponent = digits.len() as i32 - i32::from(value.scale());
     out.put_u16((exponent + EXPONENT_BIAS) as u16);
+
     let digits = digits.trim_end_matches('0').as_bytes();
     for pair in digits.chunks(2) {
         let low = pair.get(1).map_or(0, |digit| digit - b'0');
         out.put_u8((pair[0] - b'0') * 10 + low + 1);
     }
     out.put_u8(0);
+
     if value.mantissa() < 0 {
-        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut out[start..] {
+            *byte = !*byte;
+        }
     }
 }
 
@@ -236,6 +246,7 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
             _ => return Err(corrupt()),
         }
     }
+
     let flip = if column.descending { 0xff } else { 0 };
     Ok(match column.pg_type {
         PgType::Bool => Datum::Bool(take_array::<1>(key, flip)?[0] != 0),
@@ -321,6 +332,7 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
         NEGATIVE => (true, !flip),
         _ => return Err(corrupt()),
     };
+
     let exponent = i32::from(u16::from_be_bytes(take_array(key, flip)?)) - EXPONENT_BIAS;
     let len = key.iter().position(|byte| byte ^ flip == 0).ok_or_else(corrupt)?;
     let mut mantissa: i128 = 0;
@@ -329,9 +341,10 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
         mantissa = mantissa.checked_mul(100).and_then(|m| m.checked_add(pair)).ok_or_else(corrupt)?;
     }
     take(key, 1)?;
-    let mantissa = if negative { -mantissa } else { mantissa };
+
+    let mut mantissa = if negative { -mantissa } else { mantissa };
     let mut scale = len as i32 * 2 - exponent;
-    let mut mantissa = mantissa;
+
     // Strip trailing zeros. The encoder pads an odd number of digits with a 0, which could push the scale above its
     // maximum.
     while scale > 0 && mantissa % 10 == 0 {
@@ -343,6 +356,7 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
         mantissa = mantissa.checked_mul(power).ok_or_else(corrupt)?;
         scale = 0;
     }
+
     u8::try_from(scale).ok().and_then(|scale| Decimal::new(mantissa, scale)).ok_or_else(corrupt)
 }
 

@@ -22,6 +22,7 @@ pub fn is_readable(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &[u8
     let has_columns = |columns: &[usize]| {
         catalog.check_columns(table, columns, acl::SELECT).is_ok() && !catalog.has_row_security(table, catalog.user())
     };
+
     let has_key = match index_of(table, key) {
         // An index entry's key may end with the row's key.
         Some(index) => {
@@ -59,11 +60,12 @@ pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
     {
         return format!("({})", hex(values));
     }
-    shown_key(
-        table,
-        &index_of(table, key).map_or_else(|| KeyForm::primary(table), |i| KeyForm::secondary(table, i)),
-        key,
-    )
+
+    let form = match index_of(table, key) {
+        Some(index) => KeyForm::secondary(table, index),
+        None => KeyForm::primary(table),
+    };
+    shown_key(table, &form, key)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -90,12 +92,14 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
     if key == form.range().end {
         return "end".to_owned();
     }
+
     let mut rest = form.values_in(key);
     let mut parts = Vec::from_iter(form.shards().shard_of(key).map(|shard| format!("shard {shard}")));
     for (at, column) in form.columns() {
         if rest.is_empty() {
             break;
         }
+
         let column_type = table.columns[*at].column_type;
         let whole = rest;
         match key::decode(&mut rest, *column) {
@@ -107,6 +111,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
             }
         }
     }
+
     format!("({})", parts.join(", "))
 }
 

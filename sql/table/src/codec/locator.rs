@@ -66,12 +66,14 @@ impl Locator {
         let key_values = key.get(proto::keyspace::PREFIX_LEN..).unwrap_or_default();
         let digest = Sha256::new().chain_update(key_values).chain_update(value).finalize();
         let hash = digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+
         if integer_key(table).is_some()
             && let Some(number) = codec.decode_key(key)?[table.key[0]].as_i64().map(i64::cast_unsigned)
             && let Some((form, bits)) = (0..).zip(VERSION_BITS).find(|(_, bits)| number < FORM_SIZE >> bits)
         {
             return Ok(Locator(form * FORM_SIZE + (number << bits) + hash % (1 << bits)));
         }
+
         let first = embedded_key_limit(table);
         Ok(Locator(first + hash % ((END_BLOCK - FIRST_BLOCK) * OFFSETS - first)))
     }

@@ -69,6 +69,7 @@ pub fn push<B: ByteBuffer>(column_id: u32, datum: &Datum, out: &mut B) {
         put_varint(bytes.len() as u64, out);
         out.put_slice(bytes);
     };
+
     let varint = match datum {
         Datum::Null => return,
         Datum::Bool(v) => i64::from(*v),
@@ -94,12 +95,14 @@ pub fn push<B: ByteBuffer>(column_id: u32, datum: &Datum, out: &mut B) {
             // Shorten the two's complement mantissa by its leading 0x00 or 0xFF bytes. Keep the last of them if the
             // sign would otherwise be lost.
             let skip = if skip > 0 && (skip == 16 || mantissa[skip] >> 7 != sign >> 7) { skip - 1 } else { skip };
+
             let mut packed = [0; 17];
             packed[0] = v.scale();
             packed[1..17 - skip].copy_from_slice(&mantissa[skip..]);
             return bytes(&packed[..17 - skip], out);
         }
     };
+
     tag(VARINT, out);
     put_varint(zigzag(varint), out);
 }
@@ -272,11 +275,15 @@ mod tests {
             (10, PgType::Uuid, Datum::Uuid([9; 16])),
             (900, PgType::TimestampTz, Datum::TimestampTz(i64::MIN)),
         ];
+
         let mut out = BytesMut::new();
         start(&mut out);
-        row.iter().for_each(|(id, _, datum)| push(*id, datum, &mut out));
+        for (id, _, datum) in &row {
+            push(*id, datum, &mut out);
+        }
         push(901, &Datum::Null, &mut out);
         let value = out.freeze();
+
         let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let (column_id, payload) = fields.next_field().unwrap().unwrap();

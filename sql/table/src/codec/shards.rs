@@ -51,6 +51,7 @@ impl Shards {
         if !self.is_sharded() {
             return;
         }
+
         let values = &key[PREFIX_LEN..];
         let mut rest = &key[PREFIX_LEN..];
         if !values.is_empty() && key::skip(&mut rest, first).is_ok() {
@@ -70,6 +71,7 @@ impl Shards {
         if !self.is_sharded() {
             return vec![range.clone()];
         }
+
         let prefix = &range.start[..PREFIX_LEN];
         let part = |shard: u8| {
             let end = if range.end.starts_with(prefix) {
@@ -131,6 +133,7 @@ mod tests {
         let whole = index_range(1, 100, 0);
         let low = unsharded(10, 5).freeze();
         let high = unsharded(30, 5).freeze();
+
         for range in [
             KeyRange::new(low.clone(), high.clone()),
             KeyRange::new(low, whole.end.clone()),

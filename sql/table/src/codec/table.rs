@@ -71,6 +71,7 @@ impl TableCodec {
             Column { id: column.id, column_type, scale, is_opaque: opaque, in_key, missing_value: missing }
         };
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
+
         let key = table.key.iter().map(|at| (*at, KeyColumn::of(&table.columns[*at]))).collect();
         let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
         by_id.sort_by_key(|at| columns[*at].id);
@@ -128,6 +129,7 @@ impl TableCodec {
     fn encode_value(&self, row: &[Datum], xmin: Xmin, out: &mut impl ByteBuffer) -> SqlResult<()> {
         row::start(out);
         xmin.push(out);
+
         for at in &self.by_id {
             let column = &self.columns[*at];
             match &row[*at] {
@@ -141,6 +143,7 @@ impl TableCodec {
                 datum => row::push(column.id, datum, out),
             }
         }
+
         if out.len() > row::MAX_ROW_BYTES {
             return Err(SqlError::new(
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
@@ -193,10 +196,11 @@ impl TableCodec {
         if self.key.iter().any(|(at, _)| is_from_key(*at)) {
             self.decode_key_columns(key, is_from_key, |at, datum| put(at, Cell::Datum(datum)))?;
         }
+
         let mut fields = row::Fields::new(value)?;
         let mut field = fields.next_field()?;
-        let read = self.by_id.iter().rposition(|at| is_wanted(*at)).map_or(0, |last| last + 1);
-        for at in self.by_id[..read].iter().copied() {
+        let read_count = self.by_id.iter().rposition(|at| is_wanted(*at)).map_or(0, |last| last + 1);
+        for at in self.by_id[..read_count].iter().copied() {
             let column = &self.columns[at];
             while field.is_some_and(|(id, _)| id < column.id) {
                 field = fields.next_field()?;

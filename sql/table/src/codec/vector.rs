@@ -25,6 +25,7 @@ const VERSION: u8 = 50;
 pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorIndex> {
     let create = CreateIndex::parse(&index.definition)?;
     let first = create.keys.first().ok_or_else(|| SqlError::internal("an index has no key"))?;
+
     let refused = [
         (!create.included.is_empty(), "included columns"),
         (create.keys.len() > 1, "multicolumn indexes"),
@@ -35,10 +36,12 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
         let message = format!("access method \"{}\" does not support {feature}", create.method);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+
     let class = first.class.as_ref().map(|class| class.name.as_str());
     if let Some(class) = class.filter(|_| !first.class_parameters.is_empty()) {
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("operator class {class} has no options")));
     }
+
     let clauses = VectorIndexClauses { method: &create.method, class, options: &create.parameters };
     Ok(VectorIndex::new(clauses, key.pg_type.oid(), key.type_mod, key.pg_type.sql_name())?)
 }

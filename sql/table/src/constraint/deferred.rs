@@ -75,12 +75,14 @@ impl DeferredEvents {
         if !self.current.defers(event.constraint, event.deferral) {
             return Ok(false);
         }
+
         let source = match event.kind {
             EventKind::Reference { .. } | EventKind::Removal { .. } => Source::ForeignKey,
             EventKind::Unique(_) => Source::Unique,
             EventKind::Exclusion(_) => Source::Exclusion,
             EventKind::Trigger(_) => Source::Trigger,
         };
+
         let log = self.log.get_or_insert_with(|| RecordStore::new(spill));
         let pending = PendingEvents { first_position: log.len(), deferral: event.deferral, source };
         log.push_with(|record| event.encode(record))?;
@@ -106,6 +108,7 @@ impl DeferredEvents {
         let (due, waiting) =
             pending.partition(|((constraint, _), events)| all || !self.current.defers(*constraint, events.deferral));
         self.current.pending = waiting;
+
         let mut queue = EventQueue::new(spill);
         self.for_each(&due, |event| queue.push(&Event { deferral: Deferral::Never, ..event }))?;
         Ok((!queue.is_empty()).then_some(queue))
@@ -120,9 +123,11 @@ impl DeferredEvents {
         else {
             return Ok(());
         };
+
         for at in start..log.len() {
-            let undone = self.rolled_back_ranges.get(self.rolled_back_ranges.partition_point(|range| range.end <= at));
-            if undone.is_none_or(|range| !range.contains(&at))
+            let rolled_back_range =
+                self.rolled_back_ranges.get(self.rolled_back_ranges.partition_point(|range| range.end <= at));
+            if rolled_back_range.is_none_or(|range| !range.contains(&at))
                 && let Some(event) = log.get(at)?.map(Event::decode).transpose()?
                 && pending.get(&(event.constraint, event.table)).is_some_and(|events| events.first_position <= at)
             {
@@ -161,11 +166,13 @@ impl DeferredEvents {
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
         /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
+
         let mut pending = self.current.pending.clone();
-        let mut found = UniqueValues::new();
         pending.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
+
+        let mut values_by_index = UniqueValues::new();
         self.for_each(&pending, |event| {
-            match (found.entry((event.table, event.constraint)).or_insert(Some(Vec::new())), event.kind) {
+            match (values_by_index.entry((event.table, event.constraint)).or_insert(Some(Vec::new())), event.kind) {
                 (Some(collected), EventKind::Unique(values)) if !values.is_empty() && collected.len() < MAX_VALUES => {
                     collected.push(values)
                 }
@@ -173,7 +180,7 @@ impl DeferredEvents {
             }
             Ok(())
         })?;
-        Ok(found)
+        Ok(values_by_index)
     }
 
     /// Applies SET CONSTRAINTS ALL, which overrides the modes set earlier for single constraints.

@@ -84,6 +84,7 @@ impl Event {
             out.put_u32(self.table);
             out.put_u32(self.constraint);
         };
+
         match &self.kind {
             EventKind::Reference { row_key, values } => {
                 header(REFERENCE);
@@ -112,7 +113,9 @@ impl Event {
                 out.put_u32(*role);
                 for row in [old, new] {
                     out.put_u16(row.as_ref().map_or(0, |row| row.len() as u16 + 1));
-                    row.iter().flatten().for_each(|value| eval::serialize(value, out));
+                    for value in row.iter().flatten() {
+                        eval::serialize(value, out);
+                    }
                 }
             }
         }
@@ -127,6 +130,7 @@ fn take_event(bytes: &mut &[u8]) -> Option<Event> {
     let [tag, deferral] = take(bytes)?;
     let table = bytes.try_get_u32().ok()?;
     let constraint = bytes.try_get_u32().ok()?;
+
     let kind = match tag {
         REFERENCE => EventKind::Reference { row_key: take_bytes(bytes)?, values: take_datums(bytes)? },
         REMOVAL => EventKind::Removal {
@@ -141,6 +145,7 @@ fn take_event(bytes: &mut &[u8]) -> Option<Event> {
             let operation = *OPERATIONS.get(usize::from(bytes.try_get_u8().ok()?))?;
             let slot = bytes.try_get_u32().ok()?;
             let role = bytes.try_get_u32().ok()?;
+
             let mut row = || {
                 let Some(width) = bytes.try_get_u16().ok()?.checked_sub(1) else { return Some(None) };
                 (0..width).map(|_| eval::deserialize(bytes).ok()).collect::<Option<Vec<Value>>>().map(Some)
@@ -192,6 +197,7 @@ pub(super) fn put_datum(datum: &Datum, out: &mut Vec<u8>) {
         Datum::Bytea(value) => (15, value),
         Datum::Other(value) => (16, value),
     };
+
     out.put_u8(tag);
     match datum {
         Datum::Text(_) | Datum::Bytea(_) | Datum::Other(_) => put_bytes(bytes, out),
@@ -245,6 +251,7 @@ mod tests {
             let event = Event { table: 1, constraint: 2, deferral: Deferral::Immediate, kind };
             let mut record = Vec::new();
             event.encode(&mut record);
+
             assert_eq!(format!("{:?}", Event::decode(&record).unwrap()), format!("{event:?}"));
             assert!((0..record.len()).all(|length| Event::decode(&record[..length]).is_err()));
         }

@@ -98,15 +98,18 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         probes: &[Probe],
         positions: &BTreeMap<Bytes, usize>,
     ) -> SqlResult<Option<Conflict>> {
-        let mut open = VecDeque::new();
-        let mut first = None::<Conflict>;
+        let mut pending_spans = VecDeque::new();
         for (at, probe) in probes.iter().enumerate() {
-            open.extend(self.index.conflict_spans(&probe.key)?.into_iter().map(|span| (at, span)));
+            pending_spans.extend(self.index.conflict_spans(&probe.key)?.into_iter().map(|span| (at, span)));
         }
-        while !open.is_empty() {
-            let (probed, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+
+        let mut first = None::<Conflict>;
+        while !pending_spans.is_empty() {
+            let (probed, spans): (Vec<usize>, Vec<KeyRange>) =
+                pending_spans.drain(..pending_spans.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
+
             let mut finders = Vec::new();
             let mut row_keys = Vec::new();
             for (at, page) in probed.into_iter().zip(pages) {
@@ -119,15 +122,17 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                         row_keys.push(row_key);
                     }
                 }
-                open.extend(page.rest.map(|rest| (at, rest)));
+                pending_spans.extend(page.rest.map(|rest| (at, rest)));
             }
+
             let values = txn.get_many(&row_keys).await?;
             for ((at, row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
                 if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|first| at < first.probe)) {
                     first = self.conflict_with_row(probes, at, row_key, &value)?.or(first);
                 }
             }
-            open.retain(|(at, _)| first.as_ref().is_none_or(|first| *at < first.probe));
+
+            pending_spans.retain(|(at, _)| first.as_ref().is_none_or(|first| *at < first.probe));
         }
         Ok(first)
     }
@@ -138,17 +143,19 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         txn: &Txn,
         keys: &[Option<ExclusionKey>],
     ) -> SqlResult<Vec<BTreeMap<Bytes, Vec<Datum>>>> {
-        let mut open = VecDeque::<((usize, &ExclusionKey), KeyRange)>::new();
-        let mut found = vec![BTreeMap::<Bytes, Vec<Datum>>::new(); keys.len()];
+        let mut pending_spans = VecDeque::<((usize, &ExclusionKey), KeyRange)>::new();
         for (at, key) in keys.iter().enumerate() {
             let Some(key) = key else { continue };
-            open.extend(self.index.conflict_spans(key)?.into_iter().map(|span| ((at, key), span)));
+            pending_spans.extend(self.index.conflict_spans(key)?.into_iter().map(|span| ((at, key), span)));
         }
-        while !open.is_empty() {
+
+        let mut conflicts = vec![BTreeMap::<Bytes, Vec<Datum>>::new(); keys.len()];
+        while !pending_spans.is_empty() {
             let (probes, spans): (Vec<(usize, &ExclusionKey)>, Vec<KeyRange>) =
-                open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+                pending_spans.drain(..pending_spans.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
+
             let mut finders = Vec::new();
             let mut row_keys = Vec::new();
             for ((at, key), page) in probes.into_iter().zip(pages) {
@@ -158,8 +165,9 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                         row_keys.push(self.index.row_key(entry, value)?);
                     }
                 }
-                open.extend(page.rest.map(|rest| ((at, key), rest)));
+                pending_spans.extend(page.rest.map(|rest| ((at, key), rest)));
             }
+
             let values = txn.get_many(&row_keys).await?;
             for (((at, key), row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
                 let Some(value) = value else { continue };
@@ -167,11 +175,11 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                 if let Some(other) = self.index.exclusion_key(&row, self.evaluator)?
                     && self.index.conflicts(key, &other)?
                 {
-                    found[at].insert(row_key, row);
+                    conflicts[at].insert(row_key, row);
                 }
             }
         }
-        Ok(found)
+        Ok(conflicts)
     }
 
     /// Searches the whole table for two rows that conflict. Takes no locks.
@@ -185,6 +193,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                     probes.extend(self.key_of(row_key, value)?.map(|key| Probe { position, key }));
                     positions.insert(row_key.clone(), position);
                 }
+
                 if let Some(mut conflict) = self.first_conflict(txn, &probes, &positions).await? {
                     // Name the earlier row first, as a scan that checks one row at a time would.
                     if positions.contains_key(&conflict.row_key) {
@@ -257,6 +266,7 @@ impl ConstraintEnforcer<'_> {
                 by_constraint.entry((table, constraint)).or_default().push(row_key);
             }
         }
+
         for ((table, constraint), row_keys) in by_constraint {
             let Some(target) = self.state.catalog.by_id(table).map(Target::of) else { continue };
             let Some(index) = target.indexes.iter().find(|index| index.descriptor.id == constraint) else { continue };
@@ -276,20 +286,24 @@ impl ConstraintEnforcer<'_> {
         // A key outside of the table's range predates a rewrite, which has validated all rows.
         let range = table.rows();
         row_keys.retain(|row_key| range.contains(row_key));
+
         // A row that was written several times is checked at its last position.
         let positions = BTreeMap::<Bytes, usize>::from_iter(row_keys.iter().cloned().zip(0..));
         let row_keys = Vec::from_iter((0..).zip(row_keys).filter(|(at, row_key)| positions.get(row_key) == Some(at)));
-        for some in row_keys.chunks(ROWS_AT_ONCE) {
-            let row_keys = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
+
+        for batch in row_keys.chunks(ROWS_AT_ONCE) {
+            let row_keys = Vec::from_iter(batch.iter().map(|(_, row_key)| row_key.clone()));
             self.mark_as_written(self.reader.txn(table.storage_id), &row_keys).await?;
             let values = fresh.txn(table.storage_id).get_many(&row_keys).await?;
+
             let mut probes = Vec::new();
-            for ((position, row_key), value) in some.iter().zip(values) {
+            for ((position, row_key), value) in batch.iter().zip(values) {
                 let Some(value) = value else { continue };
                 probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));
             }
-            if let Some((conflict, found)) = self.find_conflict(search, &probes, &positions).await? {
-                search.check_read_conflict(self.reader.txn(table.storage_id), &conflict.row_key, &found)?;
+
+            if let Some((conflict, newest_row)) = self.find_conflict(search, &probes, &positions).await? {
+                search.check_read_conflict(self.reader.txn(table.storage_id), &conflict.row_key, &newest_row)?;
                 let message = "conflicting key value violates exclusion constraint";
                 return Err(search.violation(&conflict, message, "existing key", &self.state.catalog, settings));
             }
@@ -331,25 +345,30 @@ impl ConstraintEnforcer<'_> {
             let conflict = search.first_conflict(txn, probes, positions).await?;
             return Ok(conflict.map(|conflict| (conflict, LockedRow::default())));
         }
+
         for _ in 0..MAX_ROUNDS {
             let place = txn.lock_place();
             let exclusive = self.lock_guards(txn, search.index, probes).await?;
+            // The snapshot is taken after the locks, so that it has the rows of their earlier holders.
             let fresh = self.reader.at_fresh_snapshot();
             let Some(conflict) = search.first_conflict(fresh.txn(storage_id), probes, positions).await? else {
                 // A large transaction turns its exclusive locks into stored ones. It must verify them at that time.
                 txn.guard_rows(exclusive);
                 return Ok(None);
             };
+
             txn.restore_locks(place).await;
             if txn.own(&conflict.row_key).is_some() {
                 return Ok(Some((conflict, LockedRow::default())));
             }
+
             let wait = self.state.locking.request(RowLockMode::Probe, OnLocked::Wait);
-            let found = txn.lock_rows(std::slice::from_ref(&conflict.row_key), &wait).await?.pop().unwrap_or_default();
-            if let Some(value) = &found.value
+            let newest_row =
+                txn.lock_rows(std::slice::from_ref(&conflict.row_key), &wait).await?.pop().unwrap_or_default();
+            if let Some(value) = &newest_row.value
                 && let Some(conflict) = search.conflict_with_row(probes, conflict.probe, conflict.row_key, value)?
             {
-                return Ok(Some((conflict, found)));
+                return Ok(Some((conflict, newest_row)));
             }
         }
         Err(restless())
@@ -364,18 +383,22 @@ impl ConstraintEnforcer<'_> {
             return Ok(Vec::new());
         }
         let request = |mode, on_locked| RowLock { absent: true, ..self.state.locking.request(mode, on_locked) };
+
         let mut groups = index.guard_groups(probes.iter().map(|probe| &probe.key))?;
-        let mut whole = Vec::new();
         groups.retain(|root, _| !txn.holds_row(root, RowLockMode::Update));
+
+        let mut whole = Vec::new();
         if txn.write_count() > ESCALATION_WRITES {
             let roots = Vec::from_iter(groups.keys().cloned());
             let rows = txn.lock_rows(&roots, &request(RowLockMode::Update, OnLocked::Skip)).await?;
             whole.extend(roots.into_iter().zip(rows).filter(|(_, row)| !row.skipped).map(|(root, _)| root));
             groups.retain(|root, _| whole.binary_search(root).is_err());
         }
+
         let GuardKeys { mut exclusive, mut shared } = GuardKeys::new(&groups);
         exclusive.retain(|key| !txn.holds_row(key, RowLockMode::Update));
         shared.retain(|key| !txn.holds_row(key, RowLockMode::Share));
+
         let place = txn.lock_place();
         'attempts: for attempt in 0..=POLITE_WAITS {
             let on_locked = if attempt < POLITE_WAITS { OnLocked::Skip } else { OnLocked::Wait };
@@ -389,6 +412,7 @@ impl ConstraintEnforcer<'_> {
             }
             break;
         }
+
         whole.append(&mut exclusive);
         Ok(whole)
     }

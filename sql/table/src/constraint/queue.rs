@@ -98,21 +98,18 @@ pub struct EventQueue {
 impl EventQueue {
     /// Creates an empty queue, which takes its memory and temporary files from `spill`.
     pub fn new(spill: &SpillSpace) -> Self {
-        let (groups, actions, tables, locks) = Default::default();
-        let records = RecordStore::new(spill);
-        let exclusions = None;
         EventQueue {
-            records,
+            records: RecordStore::new(spill),
             position: 0,
             prefetched_to: 0,
-            groups,
+            groups: Default::default(),
             ungrouped_events: Vec::new(),
-            actions,
-            tables,
-            requested_locks: locks,
+            actions: Default::default(),
+            tables: Default::default(),
+            requested_locks: Vec::new(),
             is_bulk_load: false,
             parent_join: None,
-            exclusion_events: exclusions,
+            exclusion_events: None,
         }
     }
 
@@ -146,6 +143,7 @@ impl EventQueue {
     /// [`ConstraintEnforcer::check_exclusions`]. They may run before the statement ends.
     pub fn next_exclusions(&mut self) -> SqlResult<Option<Vec<Event>>> {
         let Some((records, position)) = &mut self.exclusion_events else { return Ok(None) };
+
         let mut batch = Vec::new();
         while batch.len() < BATCH_EVENTS
             && let Some(record) = records.get(*position)?
@@ -153,6 +151,7 @@ impl EventQueue {
             batch.push(Event::decode(record)?);
             *position += 1;
         }
+
         if *position == records.len() {
             self.exclusion_events = None;
         }
@@ -167,12 +166,14 @@ impl ConstraintEnforcer<'_> {
         if !table.is_linked() && !table.checks_new_rows() {
             return Ok(());
         }
+
         let written = self.written_table(queue, table)?;
         let (old, new) = match change {
             RowChange::Insert(new) => (None, Some(new)),
             RowChange::Update(old, new) => (Some(old), Some(new)),
             RowChange::Delete(old) | RowChange::Move(old, ..) => (Some(old), None),
         };
+
         let has_foreign_keys = !self.state.replica && !table.family.keys_disabled;
         for (child, key) in written.referencing_keys.iter().filter(|_| has_foreign_keys) {
             if let RowChange::Move(.., target) = change {
@@ -186,6 +187,7 @@ impl ConstraintEnforcer<'_> {
                 self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
             }
         }
+
         let Some(new) = new else { return Ok(()) };
         let event = |constraint, deferral, kind| Event { table: table.id, constraint, deferral, kind };
         for key in table.foreign_keys.iter().filter(|key| has_foreign_keys && foreign::needs_check(key, old, new)) {
@@ -198,6 +200,7 @@ impl ConstraintEnforcer<'_> {
             let values = foreign::project_columns(new, &key.columns);
             queue.push(&event(key.id, key.deferral, EventKind::Reference { row_key, values }))?;
         }
+
         for index in written.target.indexes.iter().filter(|index| index.descriptor.is_deferrable()) {
             if !queue.is_bulk_load
                 && let Some(values) = unique::new_values(index, old, new)?
@@ -216,6 +219,7 @@ impl ConstraintEnforcer<'_> {
         let Some((ancestor, root)) = between.find(|table| table.id == key.parent).zip(catalog.by_id(target)) else {
             return Ok(());
         };
+
         let ancestor = &ancestor.name;
         let root = &root.name;
         let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is \
@@ -245,6 +249,7 @@ impl ConstraintEnforcer<'_> {
             {
                 continue;
             }
+
             let kind = EventKind::Exclusion(row_key);
             let event = Event { table: target.table.id, constraint: index.descriptor.id, deferral, kind };
             if deferral == Deferral::Never {
@@ -262,6 +267,7 @@ impl ConstraintEnforcer<'_> {
         if let Some(queued) = queue.tables.get(&table.id) {
             return Ok(Arc::clone(queued));
         }
+
         let catalog = &self.state.catalog;
         // Skip referencing tables that are partitioned: their partitions hold the rows, and have their own copies of
         // the foreign key.
@@ -272,12 +278,14 @@ impl ConstraintEnforcer<'_> {
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
         referrers.sort_by_key(|(_, key)| key.id);
+
         if queue.is_bulk_load {
             for index in table.indexes.iter().filter(|index| index.is_deferrable()) {
                 let kind = EventKind::Unique(Vec::new());
                 queue.push(&Event { table: table.id, constraint: index.id, deferral: index.deferral, kind })?;
             }
         }
+
         let written = Arc::new(WrittenTable { target: Target::of(table), referencing_keys: referrers });
         queue.tables.insert(table.id, Arc::clone(&written));
         Ok(written)
@@ -303,6 +311,7 @@ impl ConstraintEnforcer<'_> {
             if let Some(events) = queue.next_exclusions()? {
                 return Ok(Some(Step::Exclusions(events)));
             }
+
             if let Some(join) = &mut queue.parent_join {
                 let locks = self.join_locks(join);
                 if !locks.iter().all(|lock| queue.requested_locks.contains(lock)) {
@@ -312,13 +321,18 @@ impl ConstraintEnforcer<'_> {
                 Box::pin(self.run_join(join)).await?;
                 queue.parent_join = None;
             }
+
             if let Some(statement) = queue.actions.pop_front() {
                 return Ok(Some(Step::Action(statement)));
             }
+
             if !queue.ungrouped_events.is_empty() {
                 let groups = Box::pin(self.group_in_safe_order(std::mem::take(&mut queue.ungrouped_events))).await?;
-                groups.into_iter().rev().for_each(|group| queue.groups.push_front(group));
+                for group in groups.into_iter().rev() {
+                    queue.groups.push_front(group);
+                }
             }
+
             if let Some(first) = queue.groups.front().and_then(|group| group.first()) {
                 if matches!(first.kind, EventKind::Trigger(_)) {
                     return Ok(queue.groups.pop_front().and_then(|mut group| group.pop()).map(Step::Trigger));
@@ -326,6 +340,7 @@ impl ConstraintEnforcer<'_> {
                 if matches!(first.kind, EventKind::Exclusion(_)) {
                     return Ok(queue.groups.pop_front().map(Step::Exclusions));
                 }
+
                 if queue.prefetched_to < queue.position && matches!(first.kind, EventKind::Reference { .. }) {
                     Box::pin(self.prefetch(queue)).await?;
                 }
@@ -333,6 +348,7 @@ impl ConstraintEnforcer<'_> {
                 Box::pin(self.run_group(queue, group, settings)).await?;
                 continue;
             }
+
             if queue.is_empty() {
                 return Ok(None);
             }
@@ -363,6 +379,7 @@ impl ConstraintEnforcer<'_> {
                 _ => batch.push(event),
             }
         }
+
         let lock_count = queue.requested_locks.len();
         let mut kinds = Vec::<&Event>::new();
         for event in &batch {
@@ -375,6 +392,7 @@ impl ConstraintEnforcer<'_> {
                 queue.requested_locks.push(lock);
             }
         }
+
         let actions = kinds.iter().filter(|event| is_action(event)).count();
         let is_ordered = batch.len() <= ORDERED_EVENTS && actions > 0 && actions < kinds.len();
         if is_ordered || actions == 0 || kinds.len() == 1 {
@@ -409,6 +427,7 @@ impl ConstraintEnforcer<'_> {
         if !is_short || queue.groups.len() == 1 {
             return Ok(());
         }
+
         let mut later = Vec::new();
         for at in queue.position..queue.prefetched_to {
             if let Some(record @ [REFERENCE, ..]) = queue.records.get(at)? {

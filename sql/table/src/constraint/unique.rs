@@ -80,7 +80,7 @@ pub async fn each_violation<B>(
 ) -> SqlResult<Option<B>> {
     let codec = IndexCodec::new(table, index);
     let mut scan = txn.scan(ScanOptions { range: codec.form().range(), ..Default::default() });
-    let mut before = None;
+    let mut previous_value = None;
     while let Some(page) = scan.next_page().await? {
         for (key, _) in page.rows {
             let values = codec.values(&key)?;
@@ -89,7 +89,7 @@ pub async fn each_violation<B>(
                 Some(_) if index.nulls_distinct => continue,
                 _ => {
                     let value = codec.form().key_of(&values)?;
-                    if before.replace(value.clone()) != Some(value) {
+                    if previous_value.replace(value.clone()) != Some(value) {
                         continue;
                     }
                     Target::new(Table::clone(table)).duplicate_key(&key)
@@ -114,6 +114,7 @@ pub async fn has_duplicate(
     let Some(values) = values else {
         return Ok(each_violation(txn, table, index, ControlFlow::Break).await?.is_some());
     };
+
     let form = KeyForm::secondary(table, index);
     let keys = values.iter().map(|values| form.key_of(values)).collect::<SqlResult<Vec<Bytes>>>()?;
     Ok(find_duplicate_entries(txn, &keys).await?.is_some())
@@ -122,15 +123,15 @@ pub async fn has_duplicate(
 /// Looks for a duplicate among the index entries for `values`, which are encoded key prefixes. Returns two entries that
 /// have the same value, if there are any.
 async fn find_duplicate_entries(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2]>> {
-    for some in values.chunks(LOOKS_AT_ONCE) {
-        let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
+    for batch in values.chunks(LOOKS_AT_ONCE) {
+        let mut open =
+            Vec::from_iter(batch.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
         while !open.is_empty() {
             let (spans, firsts): (Vec<KeyRange>, Vec<Option<IndexEntry>>) = open.drain(..).unzip();
-            for (page, first) in
-                txn.scan_spans(&spans, SpanOptions { limit: 2, reverse: false }).await?.into_iter().zip(firsts)
-            {
-                let mut found = first.into_iter().chain(page.rows.into_pairs());
-                match (found.next(), found.next()) {
+            let pages = txn.scan_spans(&spans, SpanOptions { limit: 2, reverse: false }).await?;
+            for (page, first) in pages.into_iter().zip(firsts) {
+                let mut entries = first.into_iter().chain(page.rows.into_pairs());
+                match (entries.next(), entries.next()) {
                     (Some(first), Some(second)) => return Ok(Some([first, second])),
                     (first, _) => open.extend(page.rest.map(|rest| (rest, first))),
                 }
@@ -153,29 +154,37 @@ impl ConstraintEnforcer<'_> {
                 _ => all_distinct(txn, table, index).await?,
             }
         }
+
         let keys = Vec::from_iter(keys);
         let duplicate = |key: &Bytes| Target::new(Table::clone(table)).duplicate_key(key);
         if self.reader.is_unpublished(table.storage_id) {
             return find_duplicate_entries(txn, &keys).await?.map_or(Ok(()), |[(key, _), _]| Err(duplicate(&key)));
         }
+
         let guards = keys.iter().map(|key| codec.guard(key)).collect::<SqlResult<Vec<Bytes>>>()?;
         self.lock_guard_keys(txn, &guards).await?;
-        let mut waited = BTreeSet::new();
+
+        let mut awaited_rows = BTreeSet::new();
         for _ in 0..MAX_ROUNDS {
+            // The snapshot is taken after the guard locks, so that it has the entries of their earlier holders.
             let reader = self.reader.at_fresh_snapshot();
-            let Some(two) = find_duplicate_entries(reader.txn(table.storage_id), &keys).await? else { return Ok(()) };
-            let others = two.iter().filter(|(key, _)| txn.own(key).is_none());
+            let Some(entries) = find_duplicate_entries(reader.txn(table.storage_id), &keys).await? else {
+                return Ok(());
+            };
+
+            let others = entries.iter().filter(|(key, _)| txn.own(key).is_none());
             let others = others.map(|(key, value)| codec.row_key(key, value)).collect::<SqlResult<Vec<Bytes>>>()?;
-            if others.iter().all(|row| waited.contains(row)) {
-                for (key, _) in two.iter().filter(|(key, _)| txn.has_read(key)) {
+            if others.iter().all(|row| awaited_rows.contains(row)) {
+                for (key, _) in entries.iter().filter(|(key, _)| txn.has_read(key)) {
                     if txn.get(key).await?.is_none() {
                         return Err(absent_read_conflict_error());
                     }
                 }
-                return Err(duplicate(&two[0].0));
+                return Err(duplicate(&entries[0].0));
             }
+
             txn.lock_rows(&others, &self.waiting_lock_request(RowLockMode::KeyShare)).await?;
-            waited.extend(others);
+            awaited_rows.extend(others);
         }
         Err(restless())
     }

@@ -124,16 +124,22 @@ impl Counters {
         let is_meant = |oid: u32| only.is_none_or(|only_oid| only_oid == oid);
         let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
-        self.0.retain(|&(counter, oid), value| match is_meant(oid) {
-            _ if counter == Counter::LiveRows as u32 => !contents.contains(&oid),
-            false => true,
-            // The counters of a function stay, because they read as NULL only until its first call.
-            true if is_function(database, oid) => {
-                value.store(0, Ordering::Relaxed);
-                true
+        self.0.retain(|&(counter, oid), value| {
+            if counter == Counter::LiveRows as u32 {
+                return !contents.contains(&oid);
             }
-            true => oid != database_oid && database.table_with(oid).is_none(),
+            if !is_meant(oid) {
+                return true;
+            }
+
+            // The counters of a function stay, because they read as NULL only until its first call.
+            if is_function(database, oid) {
+                value.store(0, Ordering::Relaxed);
+                return true;
+            }
+            oid != database_oid && database.table_with(oid).is_none()
         });
+
         let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
             Some(view) if view.is_view => view.oid,
             Some(table) if pg::relations::SHARED_TABLES.contains(&table.name) => 0,
@@ -149,6 +155,7 @@ impl Counters {
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|database| oids::database(database.id) == oid);
         let contents = BTreeSet::from_iter(catalog.tables().map(|table| table.contents_id()));
+
         self.0.retain(|&(counter, oid), _| {
             if counter == Counter::LiveRows as u32 {
                 return contents.contains(&oid) || oid > catalog.highest_id();

@@ -53,12 +53,14 @@ impl SubtransactionCounts {
         for (oid, before) in std::mem::take(&mut self.pre_truncate_counts) {
             self.counts.extend(WRITES.into_iter().zip(before).map(|(counter, count)| ((counter, oid), count)));
         }
+
         self.counts.retain(|&(counter, id), count| {
             if counter == Counter::NetRows {
                 node.add(counter, id, count.wrapping_neg());
             }
             !matches!(counter, Counter::NetRows | Counter::LiveRows | Counter::ModifiedRows | Counter::DeadRows)
         });
+
         let new_versions = self.counts.iter().filter(|(key, _)| matches!(key.0, Counter::Inserted | Counter::Updated));
         for (oid, count) in Vec::from_iter(new_versions.map(|(key, count)| (key.1, *count))) {
             self.add(Counter::DeadRows, oid, count);
@@ -129,11 +131,13 @@ impl SessionCounters {
         let oid = oids::of(table.id);
         let mut levels = self.levels.lock();
         let Some(level) = levels.last_mut() else { return };
+
         let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
         self.node.add(Counter::Unanalysed, oid, rows);
         if counter != Counter::Updated {
             self.add_net_rows(level, oid, change);
         }
+
         if !self.tracks_counts() {
             return;
         }
@@ -202,8 +206,13 @@ impl SessionCounters {
             if !committed {
                 inner.roll_back(&self.node);
             }
-            inner.pre_truncate_counts.into_keys().for_each(|oid| outer.truncate(oid));
-            inner.counts.into_iter().for_each(|((counter, oid), count)| outer.add(counter, oid, count));
+
+            for oid in inner.pre_truncate_counts.into_keys() {
+                outer.truncate(oid);
+            }
+            for ((counter, oid), count) in inner.counts {
+                outer.add(counter, oid, count);
+            }
         }
     }
 
@@ -247,7 +256,10 @@ impl SessionCounters {
         if !committed {
             level.roll_back(&self.node);
         }
-        level.pre_truncate_counts.keys().for_each(|oid| self.node.clear(Counter::DeadRows, *oid));
+
+        for oid in level.pre_truncate_counts.keys() {
+            self.node.clear(Counter::DeadRows, *oid);
+        }
         for ((counter, oid), count) in level.counts.into_iter().filter(|((counter, _), _)| *counter != Counter::NetRows)
         {
             self.node.add(counter, oid, count);
@@ -268,6 +280,7 @@ mod tests {
         let table = TableDescriptor::new(100, "t", Vec::new(), Vec::new());
         let session = SessionCounters::new(Arc::clone(&node), 5);
         let oid = oids::of(100);
+
         session.wrote(Counter::Inserted, &table, 2);
         session.begin_subtransaction(1);
         session.wrote(Counter::Inserted, &table, 3);
@@ -275,6 +288,7 @@ mod tests {
         session.wrote(Counter::Inserted, &table, 1);
         session.end_subtransactions(0, false);
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (Some(5), 0));
+
         session.end_transaction(true);
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (None, 5));
         assert_eq!((node.get(Counter::NetRows, oid), node.get(Counter::Inserted, 5)), (2, 5));

@@ -132,15 +132,18 @@ impl Expression {
     ) -> SqlResult<Self> {
         let session = SessionSnapshot::without_path();
         let _current = Runtime::for_analysis(&session, &catalog);
+
         let result_type = column.map_or_else(|| result_type(&written), |column| Ok(column.column_type))?;
         let declared = volatility(&*catalog, &written)?;
         let collation = catalog.collation(written.collation);
         let has_collation_conflict =
             written.collation == 0 && catalog.type_of(written.ty).is_some_and(|row| row.collation != 0);
+
         let mut expr = Analyzer::new(&catalog, &session).finish_expression(written)?;
         if let Some(table) = table.filter(|table| table.has_virtual_columns()) {
             virtual_columns::expand(&mut expr, table)?;
         }
+
         let volatility = match declared {
             pg::catalog::Volatility::Volatile => Volatility::Volatile,
             _ if is_immutable(&expr) => Volatility::Immutable,
@@ -150,12 +153,14 @@ impl Expression {
             |function: u32| pg::oids::object_of(function).is_some() && !pg::extensions::is_native(function);
         let calls_users = expr.find_local(&|part| called_function(part).is_some_and(is_of_user)).is_some();
         let checks_domain = expr.find_local(&|part| matches!(part.kind, ExprKind::CoerceToDomain(..))).is_some();
+
         let mut bound = Ok(());
         let mut reads = BTreeMap::new();
         expr.each_mut(0, &mut |part, _| {
             bind_column(part, table, &mut reads).map_err(|error| bound = Err(error)).unwrap_or(true)
         });
         bound?;
+
         let is_constant = volatility == Volatility::Immutable && declared == pg::catalog::Volatility::Immutable;
         let mut expression = Expression {
             scalar: Scalar::new(expr),
@@ -169,6 +174,7 @@ impl Expression {
             calls_users,
             is_self_contained: is_constant && !calls_users && !checks_domain,
         };
+
         if expression.is_self_contained {
             expression.scalar = Scalar::new(expression.fold_constants(pg::fold::expression));
         }
@@ -190,11 +196,13 @@ impl Expression {
     ) -> SqlResult<Self> {
         let catalog = catalog.shared();
         let session = SessionSnapshot::without_path();
+
         let ty = column.column_type.pg_type.oid();
         let typmod = column.column_type.type_mod;
         let default = (text != "DEFAULT").then(|| StoredSql::expression(text));
         let attribute = Attribute::new(&column.name, 1, ty, typmod, catalog.type_of(ty).map_or(0, |row| row.collation));
         let table = Relation { columns: vec![Attribute { default, ..attribute }], ..Relation::default() };
+
         let mut analyzer = Analyzer::new(&catalog, &session);
         let value = match analyzer.column_default(&table, 1)? {
             Some(value) => value,
@@ -312,11 +320,13 @@ impl Expression {
         if let Some(at) = self.as_column() {
             return Ok(row[at].clone());
         }
+
         let mut registers = Vec::with_capacity(self.input_columns.last().map_or(0, |(at, _)| at + 1));
         for (at, column_type) in &self.input_columns {
             registers.resize_with(*at, || Value::Null);
             registers.push(values::value(&row[*at], *column_type)?);
         }
+
         let value = if self.is_self_contained {
             self.compute(&registers, &Runtime::for_execution(&DEFAULT_FACTS, &self.catalog, &NoHost))?
         } else {
@@ -354,6 +364,7 @@ fn bind_column(
         reads.insert(at, column.column_type);
         eval::column(ColumnId(at as u32), type_oid, column.column_type.type_mod)
     };
+
     match (&expr.kind, table) {
         (ExprKind::Var(var), Some(table)) if var.attnum == TABLE_OID => {
             expr.kind = ExprKind::Const(Value::Oid(pg::oids::oid_of(table.id)))
@@ -364,10 +375,8 @@ fn bind_column(
         }
         (ExprKind::Var(var), Some(table)) => {
             let column = usize::try_from(var.attnum - 1).ok().and_then(|at| table.visible().nth(at));
-            *expr = register(
-                column.ok_or_else(|| SqlError::unsupported("a system column in an expression of a table"))?,
-                expr.ty,
-            );
+            let column = column.ok_or_else(|| SqlError::unsupported("a system column in an expression of a table"))?;
+            *expr = register(column, expr.ty);
         }
         (ExprKind::SubLink(_) | ExprKind::Agg(_) | ExprKind::Window(_), _) => {
             return Err(SqlError::unsupported(
@@ -393,6 +402,7 @@ fn is_immutable(expr: &Expr) -> bool {
         oid::JSON,
         oid::JSONB,
     ];
+
     let is_declared =
         |function: u32| tree::function(function).is_some_and(|function| function.volatility == Volatility::Immutable);
     let is_own_immutable = match &expr.kind {

@@ -57,6 +57,7 @@ pub(crate) fn expand(expr: &mut Expr, table: &TableDescriptor) -> SqlResult<()> 
         if column.is_virtual { analyze(table, column) } else { Ok(stored()) }
     };
     let columns = Vec::from_iter((1_i16..).zip(table.visible().map(|(_, column)| column)));
+
     let mut result = Ok(());
     expr.each_mut(0, &mut |part, _| {
         let ExprKind::Var(Var { attnum, .. }) = part.kind else { return false };
@@ -70,6 +71,7 @@ pub(crate) fn expand(expr: &mut Expr, table: &TableDescriptor) -> SqlResult<()> 
             }
             None => return true,
         };
+
         match expanded {
             Ok(expanded) => *part = expanded,
             Err(error) => result = Err(error),
@@ -85,6 +87,7 @@ pub(crate) fn not_null_checks(table: &Table) -> Arc<Vec<(usize, Check)>> {
     if !table.has_virtual_columns() {
         return Arc::default();
     }
+
     COMPILED.get(table, || {
         let not_valid = table.not_valid_not_nulls();
         let columns =

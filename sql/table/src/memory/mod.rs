@@ -135,9 +135,11 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
         let now = ThreadUsage::now();
         let grown = now.growth_since(std::mem::replace(&mut usage, now));
         account.add(grown);
+
         let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Relaxed));
-        if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(catalog::error::outside)
+        let result = if is_stopped { Err(SqlError::canceled()) } else { account.check(more) };
+        result.map_err(catalog::error::outside)
     };
     pg::interrupt::checked(check, compute)
 }
@@ -217,6 +219,7 @@ impl Account {
     pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
         let Some(meter) = METER.get() else { return Ok(self.record_grant(true)) };
+
         if self.queue_number.load(Relaxed) == 0 {
             if self.unrequested_bytes.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
                 && self.has_room_for(*meter, more)
@@ -225,11 +228,13 @@ impl Account {
             }
             self.queue_number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
         }
+
         let number = self.queue_number.load(Relaxed);
         let pressure = meter.pressure(more);
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }
+
         if self.has_room_for(*meter, more) {
             return Ok(self.record_grant(true));
         }

@@ -62,14 +62,15 @@ impl MemoryQueue {
     /// bytes.
     pub fn admits(&mut self, statement: u64, (pressure, used): (MemoryPressure, usize), now: Duration) -> bool {
         self.statements.insert(statement);
-        if let Some(turn) = &mut self.permit {
-            if used > turn.peak.0 + LEAST_GROWTH {
-                turn.peak = (used, now);
+        if let Some(permit) = &mut self.permit {
+            if used > permit.peak.0 + LEAST_GROWTH {
+                permit.peak = (used, now);
             }
-            if turn.statement == statement {
+            if permit.statement == statement {
                 return true;
             }
         }
+
         let level_for = match pressure {
             MemoryPressure::Low => {
                 self.waiters.retain(|(waiter, _)| *waiter != statement);
@@ -78,12 +79,14 @@ impl MemoryQueue {
             MemoryPressure::High => LEVEL_FOR.0,
             MemoryPressure::Critical => LEVEL_FOR.1,
         };
+
         match self.waiters.iter_mut().find(|(waiter, _)| *waiter == statement) {
             Some((_, asked_at)) => *asked_at = now,
             None => self.waiters.push_back((statement, now)),
         }
         self.waiters.retain(|(_, asked_at)| now < *asked_at + SILENT_FOR);
-        let is_free = self.permit.as_ref().is_none_or(|turn| now >= turn.peak.1 + level_for);
+
+        let is_free = self.permit.as_ref().is_none_or(|permit| now >= permit.peak.1 + level_for);
         let is_next = is_free && self.waiters.pop_front_if(|(first, _)| *first == statement).is_some();
         if is_next {
             self.permit = Some(AllocationPermit { statement, peak: (used, now), at_limit: None });
@@ -94,15 +97,15 @@ impl MemoryQueue {
     /// Decides what a statement does if its next allocation would exceed the process's memory limit. Returns true if it
     /// should wait for other statements to end, and false if it must fail.
     pub fn waits_at_limit(&mut self, statement: u64, now: Duration) -> bool {
-        let Some(turn) = self.permit.as_mut().filter(|turn| turn.statement == statement) else { return false };
-        self.statements.len() > 1 && now < *turn.at_limit.get_or_insert(now) + AT_LIMIT_FOR
+        let Some(permit) = self.permit.as_mut().filter(|permit| permit.statement == statement) else { return false };
+        self.statements.len() > 1 && now < *permit.at_limit.get_or_insert(now) + AT_LIMIT_FOR
     }
 
     /// Removes a statement that has ended.
     pub fn leave(&mut self, statement: u64) {
         self.statements.remove(&statement);
         self.waiters.retain(|(waiter, _)| *waiter != statement);
-        self.permit.take_if(|turn| turn.statement == statement);
+        self.permit.take_if(|permit| permit.statement == statement);
     }
 }
 

@@ -23,6 +23,7 @@ pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Va
     fn each<T>(cells: impl IntoIterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> SqlResult<Vec<Value>> {
         Ok(cells.into_iter().map(|cell| cell.map_or(Value::Null, &value)).collect())
     }
+
     match *column.data_type() {
         DataType::Int32 => each(column.as_primitive::<Int32Type>(), Value::Int4),
         DataType::Int64 => each(column.as_primitive::<Int64Type>(), Value::Int8),
@@ -41,7 +42,7 @@ pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Va
 fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
     let mut labels = Vec::<(&[u8], Value)>::new();
     let is_enum = pg_type.row().category == 'E';
-    let each = column.as_binary::<i32>().iter().map(|cell| {
+    let decoded_values = column.as_binary::<i32>().iter().map(|cell| {
         let Some(bytes) = cell else { return Ok(Value::Null) };
         if let Some(text) = values::stored_text(bytes, pg_type) {
             return Ok(Value::Text(text.to_owned()));
@@ -49,11 +50,14 @@ fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
         if let Some((_, value)) = labels.iter().find(|(label, _)| *label == bytes) {
             return Ok(value.clone());
         }
+
         let value = values::opaque_value(bytes, pg_type)?;
-        labels.extend((is_enum && labels.len() < MAX_LABELS).then(|| (bytes, value.clone())));
+        if is_enum && labels.len() < MAX_LABELS {
+            labels.push((bytes, value.clone()));
+        }
         Ok(value)
     });
-    each.collect()
+    decoded_values.collect()
 }
 
 /// Builds one Arrow column from chunks of values. Fails with 0A000 for a numeric that the Arrow decimal type cannot

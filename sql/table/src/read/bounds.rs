@@ -50,6 +50,7 @@ pub fn range(
     };
     let bounded = lower.is_some() || upper.is_some();
     let values = if column.nullable && bounded { column.values_behind(prefix) } else { prefix.clone() };
+
     // In a descending column, the upper bound comes first in key order.
     let (first, last) = if column.descending { (upper, lower) } else { (lower, upper) };
     let open = |fitted: &FittedValue, at_start: bool| match fitted {
@@ -57,6 +58,7 @@ pub fn range(
         FittedValue::Above => at_start == column.descending,
         _ => false,
     };
+
     let start = match first {
         None => values.clone(),
         Some((FittedValue::Value(value), true)) => with(value),
@@ -64,6 +66,7 @@ pub fn range(
         Some((other, _)) if open(other, true) => values.clone(),
         Some(_) => return None,
     };
+
     let end = match last {
         None => prefix_end(&values),
         Some((FittedValue::Value(value), true)) => prefix_end(&with(value)),
@@ -71,6 +74,7 @@ pub fn range(
         Some((other, _)) if open(other, false) => prefix_end(&values),
         Some(_) => return None,
     };
+
     (end.is_empty() || start < end).then(|| KeyRange::new(start, end))
 }
 
@@ -107,6 +111,7 @@ mod tests {
             crate::codec::key::encode(datum, column, &mut key);
             key.freeze()
         };
+
         for flags in 0..4 {
             let descending = flags & 1 == 1;
             let nulls_first = flags & 2 == 2;
@@ -119,6 +124,7 @@ mod tests {
                 assert_eq!(range.contains(&key(&Datum::Null, column)), lower.is_none() && upper.is_none());
                 inside
             };
+
             assert_eq!(holds(&bound(2, true), &bound(4, false)), [2, 3]);
             assert_eq!(holds(&bound(2, false), &None), [3, 4, 5]);
             assert_eq!(holds(&None, &bound(2, true)), [0, 1, 2]);

@@ -228,6 +228,7 @@ impl IndexRead<'_> {
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
         let key_limit = MAX_KEYS.max(cursors[0].batch_rows);
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, key_limit));
+
         let mut batch = KeyBatch::default();
         if cursors[0].keys.is_empty() {
             if !cursors[0].has_entry() {
@@ -246,10 +247,13 @@ impl IndexRead<'_> {
             }
             if let Some(index) = self.rows_of {
                 for ((owner, key), value) in std::mem::take(&mut batch).get(self.txn).await? {
-                    value.map_or(Ok(()), |value| batch.push_row_of(owner, index, (&key, &value)))?;
+                    if let Some(value) = value {
+                        batch.push_row_of(owner, index, (&key, &value))?;
+                    }
                 }
             }
         }
+
         let first = &mut cursors[0];
         if first.filters.is_empty() || batch.cursor_indexes.first() == Some(&0) {
             first.batch_rows = MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH);
@@ -257,13 +261,14 @@ impl IndexRead<'_> {
         first.filtered_page_rows = MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH);
         first.returned_count = 0;
         first.rows.clear();
+
         let mut count = 0;
-        let mut bytes = 0;
+        let mut bytes = 0_usize;
         for ((owner, key), value) in batch.get(self.txn).await? {
             match (value, self.rows_of) {
                 (Some(value), _) => {
-                    count = count + 1;
-                    bytes = bytes + key.len() + value.len();
+                    count += 1;
+                    bytes += key.len() + value.len();
                     cursors[owner].rows.push((key, value));
                 }
                 // The index entry has no row. That is corruption only if this transaction has written nothing: it may
@@ -274,6 +279,7 @@ impl IndexRead<'_> {
                 (None, _) => {}
             }
         }
+
         *row_bytes = bytes.checked_div(count).unwrap_or(*row_bytes);
         Ok(())
     }
@@ -281,6 +287,7 @@ impl IndexRead<'_> {
     /// Sends scan requests for the cursors that have no buffered entries.
     async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
         let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
+
         let first = &mut cursors[0];
         if first.merged_shards.is_sharded() {
             let range = first.pages.pop_front().and_then(|page| page.rest).or_else(|| first.ranges.pop_front());
@@ -291,12 +298,14 @@ impl IndexRead<'_> {
             }
             return Ok(());
         }
+
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
             let mut pages = match first.read_ahead.take() {
                 Some(ahead) => ahead.await?,
                 None => Box::pin(self.txn.scan_spans(&[rest], options)).await?,
             };
             first.apply_filters(&mut pages, self.reverse);
+
             // Read ahead, but not at SERIALIZABLE: rows that the query never uses would count as read and could cause
             // conflicts.
             if let [SpanPage { rows, rest: Some(rest) }] = &pages[..]
@@ -309,6 +318,7 @@ impl IndexRead<'_> {
             first.push_pages(pages.into_iter());
             return Ok(());
         }
+
         let mut spans = SmallVec::<[KeyRange; 1]>::new();
         let mut counts = SmallVec::<[usize; 2]>::new();
         for cursor in cursors.iter_mut() {
@@ -317,10 +327,12 @@ impl IndexRead<'_> {
             spans.extend(cursor.ranges.drain(..count));
             counts.push(count);
         }
+
         let mut pages = match &spans[..] {
             [span] if let Some(page) = self.txn.scan_cached(span, options) => vec![page],
             spans => Box::pin(self.txn.scan_spans(spans, options)).await?,
         };
+
         for (cursor, count) in cursors.iter_mut().zip(counts).rev().filter(|(_, count)| *count > 0) {
             cursor.fetches_rows = self.rows_of.is_some();
             let start = pages.len() - count;

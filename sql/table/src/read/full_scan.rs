@@ -68,6 +68,7 @@ impl FullScan {
         let block_columns = Vec::from_iter(all.clone().filter(is_needed));
         let uses_blocks = suits_blocks(table, &block_columns) && !txn.may_have_written(&table.rows());
         let limit = if uses_blocks { FIRST_ROWS } else { 0 };
+
         FullScan {
             txn: txn.clone(),
             table: Arc::clone(table),
@@ -92,6 +93,7 @@ impl FullScan {
                 (!self.txn.may_have_written(&range)).then(|| ScanSpec::encode(&self.table, &self.block_columns));
             self.scan = self.txn.scan(ScanOptions { range, pushdown, ..Default::default() }).untracked();
         }
+
         let Some(batch) = self.scan.next_page().await? else { return Ok(None) };
         self.rows_before_blocks = self.rows_before_blocks.map(|rows| rows.saturating_sub(batch.row_count));
         self.batch = batch;
@@ -117,15 +119,19 @@ impl FullScan {
         let mut row = vec![Datum::Null; self.wanted_columns.len()];
         for (key, value) in &self.batch.rows {
             // NULLs are not stored, so decoding would leave the previous row's values in their place.
-            self.block_columns.iter().for_each(|at| row[*at] = Datum::Null);
+            for at in &self.block_columns {
+                row[*at] = Datum::Null;
+            }
             self.codec.decode_into(key, StoredValue::Shared(value), Some(&self.wanted_columns), &mut row)?;
             visit(key, &row)?;
         }
+
         let Some(chunk) = &self.batch.chunk else { return Ok(()) };
         let page = chunk.downcast_ref::<Box<dyn ColumnPage>>().map(|page| page.to_arrays());
         let page = page.transpose().map_err(SqlError::internal)?;
         let page = page.filter(|(_, arrays)| arrays.len() == self.block_columns.len());
         let (rows, arrays) = page.ok_or_else(|| SqlError::internal("a scan's chunk has other columns"))?;
+
         let mut key = Vec::new();
         for place in 0..rows {
             for (at, column) in self.block_columns.iter().zip(&arrays) {

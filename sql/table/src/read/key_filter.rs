@@ -44,13 +44,15 @@ impl KeyFilter {
         {
             let join = |tail: &[u8]| Bytes::from([head, tail].concat());
             let (lower, higher) = self.ranges.split_at(below);
-            page.rest = rest.intersect(&match (reverse, lower.last(), higher.first()) {
+            let ahead = match (reverse, lower.last(), higher.first()) {
                 (false, _, Some(next)) => KeyRange::new(join(&next.start), Bytes::new()),
                 (false, _, None) => KeyRange::new(prefix_end(head), Bytes::new()),
                 (true, Some(next), _) => KeyRange::new(Bytes::new(), join(&next.end)),
                 (true, None, _) => KeyRange::new(Bytes::new(), join(&[])),
-            });
+            };
+            page.rest = rest.intersect(&ahead);
         }
+
         page.rows = page.rows.filter(|key| self.rejection_skip_hint(key).is_none());
     }
 
@@ -60,6 +62,7 @@ impl KeyFilter {
     /// encodes values for the further columns before the filtered one.
     pub fn cut_out_rejected(&self, range: KeyRange, fixed_columns: usize, prefixes: &[Bytes]) -> Vec<KeyRange> {
         let Some(fixed_len) = self.prefix_len(&range.start, fixed_columns) else { return vec![range] };
+
         let mut parts = Vec::new();
         let mut start = range.start.clone();
         for prefix in prefixes {
@@ -68,17 +71,17 @@ impl KeyFilter {
             if end <= start || self.prefix_len(&head, self.before.len()) != Some(head.len()) {
                 continue;
             }
+
             let join = |tail: &[u8]| Bytes::from([&head[..], tail].concat());
             parts.push(KeyRange::new(start, head.clone()));
             parts.extend(self.ranges.iter().map(|allowed| {
-                KeyRange::new(
-                    join(&allowed.start),
-                    if allowed.end.is_empty() { end.clone() } else { join(&allowed.end) },
-                )
+                let allowed_end = if allowed.end.is_empty() { end.clone() } else { join(&allowed.end) };
+                KeyRange::new(join(&allowed.start), allowed_end)
             }));
             start = end;
         }
         parts.push(KeyRange::new(start, range.end.clone()));
+
         let mut parts = Vec::from_iter(parts.iter().filter_map(|part| part.intersect(&range)));
         parts.dedup_by(|next, previous| {
             let adjoins = previous.end == next.start;

@@ -52,6 +52,7 @@ impl RowShape {
             })
         };
         let output = columns.iter().map(place).collect();
+
         RowShape {
             codec: TableCodec::new(table),
             schema: Arc::new(schema_of(table, &columns)),
@@ -91,6 +92,7 @@ impl RowBuilder {
         if self.builders.is_empty() {
             return Ok(());
         }
+
         let RowBuilder { shape, builders, rows } = self;
         shape.codec.cells(
             key,
@@ -107,6 +109,8 @@ impl RowBuilder {
                 }
             },
         )?;
+
+        // NULLs are not stored, so the decoder has not visited their columns.
         for (builder, len) in builders.iter_mut().filter(|(_, len)| len < rows) {
             builder.push(&Datum::Null)?;
             *len += 1;

@@ -81,6 +81,7 @@ impl ScanSpec {
             has_key_prefix: !column.has_legacy_keys,
             collator: column.collator.map(Collator::stored),
         };
+
         let spec = ScanSpec {
             version: SPEC_VERSION,
             storage_id: table.storage_id,
@@ -98,6 +99,7 @@ impl ScanSpec {
         if self.version != SPEC_VERSION {
             return Err(format!("scan spec version {} is not known here", self.version));
         }
+
         let column = |column: SpecColumn| {
             let pg_type =
                 PgType::of_column(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
@@ -115,12 +117,14 @@ impl ScanSpec {
             })
         };
         let columns: Vec<ColumnDescriptor> = self.columns.into_iter().map(column).collect::<Result<_, String>>()?;
+
         let position = |at: u32| {
             let at = at as usize;
             if at < columns.len() { Ok(at) } else { Err(format!("a scan spec names column {at} of {}", columns.len())) }
         };
         let key = self.key.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
         let wanted_columns = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
+
         let hash_shards = u8::try_from(self.hash_shards).map_err(|_| "a scan spec has too many shards")?;
         let table = TableDescriptor { hash_shards, ..TableDescriptor::new(self.storage_id, "", columns, key) };
         Ok(RowShape::new(&table, wanted_columns))

@@ -25,6 +25,7 @@ pub(super) async fn first_page(
     // Hashing spreads the rows evenly over the shards. So reading twice the average share from each shard usually
     // yields enough rows.
     let limit = options.limit.min(2 * options.limit.div_ceil(spans.len()) + 2);
+
     // Send one request per hash shard, because a request with several key ranges may return rows only from its first
     // range.
     let reads = Vec::from_iter(spans.chunks(1).map(|span| txn.scan_spans(span, SpanOptions { limit, ..options })));
@@ -39,9 +40,11 @@ fn merge(shards: Shards, range: &KeyRange, pages: &[SpanPage], options: SpanOpti
     } else {
         rests.map(|rest| shards.unsharded(&rest.start)).min().map(|start| KeyRange { start, ..range.clone() })
     };
+
     let rows = pages.iter().flat_map(|page| page.rows.iter()).map(|(key, value)| (shards.unsharded(key), key, value));
     let mut rows = Vec::from_iter(rows.filter(|(place, ..)| rest.as_ref().is_none_or(|rest| !rest.contains(place))));
     rows.sort_by(|(left, ..), (right, ..)| if options.reverse { right.cmp(left) } else { left.cmp(right) });
+
     if let Some([(last, ..), (next, ..)]) = rows.get(options.limit - 1..=options.limit) {
         rest = Some(if options.reverse {
             KeyRange { end: last.clone(), ..range.clone() }
@@ -50,5 +53,6 @@ fn merge(shards: Shards, range: &KeyRange, pages: &[SpanPage], options: SpanOpti
         });
         rows.truncate(options.limit);
     }
+
     SpanPage { rows: rows.into_iter().map(|(_, key, value)| (key, value)).collect(), rest }
 }

@@ -28,6 +28,7 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
         (rises, _) if rises == order(first, third).is_lt() => third,
         _ => first,
     };
+
     let middle = items.len() / 2;
     let last = items.len() - 1;
     let step = items.len() / 8;
@@ -46,13 +47,14 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
     let mut low = 1;
     let mut high = count;
     let mut back = count;
+
     while low < high {
         match compare(&items[low], &items[0]) {
             Ordering::Less => low += 1,
             Ordering::Equal => {
                 items.swap(front, low);
-                front = front + 1;
-                low = low + 1;
+                front += 1;
+                low += 1;
             }
             Ordering::Greater => {
                 high -= 1;
@@ -67,10 +69,14 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
             }
         }
     }
+
     let less = low - front;
     let greater = back - high;
-    let mut swap_ends =
-        |start: usize, end: usize, length: usize| (0..length).for_each(|at| items.swap(start + at, end - length + at));
+    let mut swap_ends = |start: usize, end: usize, length: usize| {
+        for at in 0..length {
+            items.swap(start + at, end - length + at);
+        }
+    };
     swap_ends(0, low, front.min(less));
     swap_ends(low, count, greater.min(count - back));
     (less, count - greater)

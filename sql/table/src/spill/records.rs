@@ -109,8 +109,10 @@ impl RecordStore {
             records.truncate(start);
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "an intermediate row exceeds 4 GB"));
         };
+
         ends.extend_from_slice(&end.to_le_bytes());
         self.len += 1;
+
         if records.len() + ends.len() >= BLOCK_BYTES.min(self.reservation.guaranteed_bytes()) {
             self.end_block()?;
         }
@@ -135,15 +137,20 @@ impl RecordStore {
         };
         self.blocks.push(block);
         self.block_bytes += bytes;
+
         self.tail.0.clear();
         self.tail.0.shrink_to(2 * BLOCK_BYTES);
         self.tail.1.clear();
+
         if self.file.is_none() && (self.is_on_disk || !self.reservation.try_resize(self.block_bytes)) {
             let mut file = self.reservation.space().file()?;
             for block in &mut self.blocks {
                 block.extent = file.append(&block.content)?;
             }
-            self.blocks.iter_mut().for_each(|block| block.content = Vec::new());
+            // The blocks stay in memory until all are written, so that a failed write loses none.
+            for block in &mut self.blocks {
+                block.content = Vec::new();
+            }
             self.reservation.try_resize(0);
             self.file = Some(file);
         }
@@ -175,6 +182,7 @@ impl RecordStore {
         self.cached_blocks.clear();
         self.tail.0.clear();
         self.tail.1.clear();
+
         self.len = 0;
         self.block_bytes = 0;
         self.current_block = 0;
@@ -196,6 +204,7 @@ impl RecordStore {
         if index >= self.len {
             return Ok(None);
         }
+
         let record = match index.checked_sub(self.tail_start()) {
             Some(at) => record_at(&self.tail.0, &self.tail.1, at),
             None => {
@@ -216,15 +225,18 @@ impl RecordStore {
         self.is_random |= at < self.current_block;
         self.current_block = at;
         let Some(file) = &self.file else { return Ok(()) };
+
         self.cached_blocks.retain(|cached| *cached != at);
         if self.blocks[at].content.is_empty() {
             let mut content = Vec::new();
-            if self.cached_blocks.len() >= if self.is_random { CACHED_BLOCKS } else { 1 } {
+            let max_cached_blocks = if self.is_random { CACHED_BLOCKS } else { 1 };
+            if self.cached_blocks.len() >= max_cached_blocks {
                 content = std::mem::take(&mut self.blocks[self.cached_blocks.remove(0)].content);
             }
             file.read(self.blocks[at].extent, &mut content)?;
             self.blocks[at].content = content;
         }
+
         self.cached_blocks.push(at);
         self.update_buffer_memory();
         Ok(())

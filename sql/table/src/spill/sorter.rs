@@ -70,13 +70,16 @@ impl Sorter {
         if self.cutoff.as_deref().is_some_and(|cutoff| key >= cutoff) {
             return Ok(());
         }
-        let start = self.buffer.len();
+
         let mut prefix = [0; 16];
         let length = key.len().min(prefix.len());
         prefix[..length].copy_from_slice(&key[..length]);
+
+        let start = self.buffer.len();
         pack(key, &mut self.buffer);
         payload(&mut self.buffer);
         self.entries.push(Entry { prefix: u128::from_be_bytes(prefix), start, end: self.buffer.len() });
+
         if let Some(bound) = self.bound.filter(|bound| self.entries.len() / 2 >= BOUND_SLACK.max(*bound)) {
             self.keep_first(bound);
         }
@@ -110,6 +113,7 @@ impl Sorter {
             self.write_run()?;
             self.merge = Some(RunMerger::new(self.runs.drain(..))?);
         }
+
         let position = self.position.get_or_insert(0);
         if let Some(merge) = &mut self.merge {
             return merge.next();
@@ -126,6 +130,7 @@ impl Sorter {
     fn keep_first(&mut self, count: usize) {
         self.sort();
         self.entries.truncate(count);
+
         let old = std::mem::take(&mut self.buffer);
         for entry in &mut self.entries {
             let start = self.buffer.len();
@@ -133,6 +138,7 @@ impl Sorter {
             entry.start = start;
             entry.end = self.buffer.len();
         }
+
         self.cutoff = self.entries.last().and_then(|last| Some(unpack(&self.buffer[last.start..]).ok()?.0.to_vec()));
     }
 
@@ -141,10 +147,13 @@ impl Sorter {
         self.sort();
         let mut run = RecordStore::on_disk(&self.space);
         let buffer = std::mem::take(&mut self.buffer);
-        std::mem::take(&mut self.entries).iter().try_for_each(|entry| run.push(&buffer[entry.start..entry.end]))?;
+        for entry in std::mem::take(&mut self.entries) {
+            run.push(&buffer[entry.start..entry.end])?;
+        }
         drop(buffer);
         self.reservation.try_resize(0);
         self.runs.push((0, run));
+
         // Merge only runs that have been through equally many merges, so that a record is rewritten a logarithmic
         // number of times.
         while let Some(first) = self.runs.len().checked_sub(MERGE_ORDER)

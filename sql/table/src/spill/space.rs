@@ -72,6 +72,7 @@ impl Pool {
         if self.unmeasured_bytes.fetch_add(more, Relaxed) + more < MEASURE_BYTES && fits(self.capacity.load(Relaxed)) {
             return true;
         }
+
         let affordable = self.reserved_bytes.load(Relaxed).saturating_add_signed(memory::operator_headroom());
         let capacity = affordable.clamp(self.memory_bytes / SHRINK_DIVISOR, self.memory_bytes);
         self.capacity.store(capacity, Relaxed);
@@ -110,17 +111,15 @@ impl SpillSpace {
     }
 
     fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
-        let floor = (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES);
-        let (reserved, capacity, unmeasured, on_disk, written) = Default::default();
         let pool = Pool {
             memory_bytes,
-            guaranteed_bytes: floor,
-            reserved_bytes: reserved,
-            capacity,
-            unmeasured_bytes: unmeasured,
+            guaranteed_bytes: (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES),
+            reserved_bytes: Default::default(),
+            capacity: Default::default(),
+            unmeasured_bytes: Default::default(),
             disk_bytes,
-            on_disk,
-            written_bytes: written,
+            on_disk: Default::default(),
+            written_bytes: Default::default(),
             driver,
         };
         SpillSpace(Arc::new(pool), None)
@@ -210,11 +209,13 @@ impl Reservation {
             if new_total > self.granted_bytes && !pool.admits(new_total - self.granted_bytes, fits) {
                 return false;
             }
+
             match pool.reserved_bytes.compare_exchange_weak(reserved, others + new_total, Relaxed, Relaxed) {
                 Ok(_) => break,
                 Err(current) => reserved = current,
             }
         }
+
         self.granted_bytes = new_total;
         true
     }
@@ -258,12 +259,14 @@ impl SpillFile {
         let pool = &self.space.0;
         let offset = self.bytes;
         let length = bytes.len() as u64;
+
         let written = pool.written_bytes.fetch_add(length, Relaxed);
         if written / DISK_CHECK_BYTES != (written + length) / DISK_CHECK_BYTES
             && self.file.free_bytes().map_err(write_error)? < DISK_RESERVE_BYTES + length
         {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
+
         let result = if pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
             Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes)))
         } else {
@@ -273,6 +276,7 @@ impl SpillFile {
             pool.on_disk.fetch_sub(length, Relaxed);
             return Err(error);
         }
+
         self.bytes += length;
         Ok(Extent { offset, bytes: bytes.len(), checksum: crc32fast::hash(bytes) })
     }
@@ -292,6 +296,7 @@ impl SpillFile {
                 ));
             }
         };
+
         tracing::error!(offset = extent.offset, bytes = extent.bytes, "bytes of a temporary file {reason}");
         Err(SqlError::new(SqlState::DATA_CORRUPTED, "a temporary file is damaged")
             .with_detail(format!("The {} bytes at offset {} {reason}.", extent.bytes, extent.offset))
@@ -357,9 +362,11 @@ mod tests {
         let mut first = space.file().unwrap();
         let mut second = space.file().unwrap();
         let mut read = Vec::new();
+
         first.append(b"abc").unwrap();
         assert!(second.append(b"def").is_err());
         drop(first);
+
         let extent = second.append(b"ghi").unwrap();
         second.read(extent, &mut read).unwrap();
         assert_eq!(read, b"ghi");

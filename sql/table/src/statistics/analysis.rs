@@ -75,6 +75,7 @@ impl Evaluator for AutomaticEvaluator {
             }
             Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "an index's function exceeds the limits of an analysis"))
         };
+
         check(0)?;
         pg::interrupt::checked(check, || Ok(Evaluator::evaluate(&*DEFAULT_SETTINGS, expression, registers)))?
     }
@@ -90,14 +91,14 @@ impl RowSample {
     /// Decodes what `sampler` has drawn from the tables `members`, as rows of `table`, which each of them is or
     /// inherits from. Returns `None` if they are empty.
     pub fn new(sampler: &Sampler, table: &Table, members: &[Table]) -> SqlResult<Option<Self>> {
-        let drawn = sampler.rows();
+        let sampled_rows = sampler.rows();
         let mut rows = Vec::new();
         for member in members {
             let codec = TableCodec::new(member);
             let range = member.rows();
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
-            let first = drawn.partition_point(|(key, _)| **key < range.start[..]);
-            for &(key, value) in drawn[first..].iter().take_while(|(key, _)| range.contains(key)) {
+            let first = sampled_rows.partition_point(|(key, _)| **key < range.start[..]);
+            for &(key, value) in sampled_rows[first..].iter().take_while(|(key, _)| range.contains(key)) {
                 let row = codec.decode(key, value)?;
                 rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
             }
@@ -112,6 +113,7 @@ impl RowSample {
         let total: u64 = members.iter().map(|(_, summary, _)| summary.rows).sum();
         let shares = members.iter().map(|&(_, summary, sample)| share_of(summary, sample));
         let share = shares.fold(MAX_INHERITED_ROWS / total as f64, f64::min);
+
         let mut rows = Vec::new();
         for (member, summary, sample) in members {
             let codec = TableCodec::new(member);
@@ -139,16 +141,16 @@ impl ExtendedStatsAnalysis {
     /// Computes the objects of `table` from the samples of its `own` rows, and of those with its descendants. Unless
     /// the analysis is automatic, it fails if an expression does.
     pub fn new(table: &Table, options: &AnalyzeOptions, samples: [Option<RowSample>; 2]) -> SqlResult<Self> {
-        let mut all = ExtendedStatsAnalysis::default();
+        let mut analysis = ExtendedStatsAnalysis::default();
         for object in objects_of(&options.catalog, table.id).filter(|_| samples.iter().any(Option::is_some)) {
-            match all.add(object, table, options, &samples) {
+            match analysis.add(object, table, options, &samples) {
                 Err(error) if options.automatic || error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-                    all.warnings.push(not_computed_warning(object, table).with_detail(error.message.clone()));
+                    analysis.warnings.push(not_computed_warning(object, table).with_detail(error.message.clone()));
                 }
                 result => result?,
             }
         }
-        Ok(all)
+        Ok(analysis)
     }
 
     fn add(
@@ -159,6 +161,7 @@ impl ExtendedStatsAnalysis {
         [own_sample, inherited]: &[Option<RowSample>; 2],
     ) -> SqlResult<()> {
         let definition = Definition::compile(object, table, &options.catalog)?;
+
         let is_analysed = |at: &usize| {
             let column = &table.columns[*at];
             column_target(table, column) != Some(0)
@@ -168,11 +171,13 @@ impl ExtendedStatsAnalysis {
             self.warnings.push(not_computed_warning(object, table));
             return Ok(());
         }
+
         let target = definition.target(options.target);
         // A user's function may run for ever, and nobody could cancel an automatic analysis.
         if target == 0 || (options.automatic && definition.keys.iter().any(|key| key.calls_users())) {
             return Ok(());
         }
+
         let analyze = |sample: &RowSample| definition.analyze(&sample.rows, sample.total, target, &options.format);
         let mut record = definition.empty_record();
         record.own_stats = own_sample.as_ref().map(analyze).transpose()?;

@@ -80,16 +80,19 @@ impl ColumnRecord {
     ) -> SqlResult<Self> {
         let ranks = rank_values(values, type_oid, collator)?;
         let distinct = summary.map_or_else(|| ranks.distinct(rows), |column_summary| column_summary.distinct);
-        let mut found = Distribution::new(&ranks, rows, distinct, target);
-        found.null_share = summary.map_or(found.null_share, |column_summary| column_summary.null_share);
-        found.width = summary.map_or_else(|| average_width(values, type_oid), |column_summary| column_summary.width);
-        let mut distribution = adapt_to_type(&found, values, type_oid, collator, rows, target)?;
-        let mut listed = Vec::new();
+        let mut sampled_distribution = Distribution::new(&ranks, rows, distinct, target);
+        sampled_distribution.null_share =
+            summary.map_or(sampled_distribution.null_share, |column_summary| column_summary.null_share);
+        sampled_distribution.width =
+            summary.map_or_else(|| average_width(values, type_oid), |column_summary| column_summary.width);
+
+        let mut distribution = adapt_to_type(&sampled_distribution, values, type_oid, collator, rows, target)?;
+        let mut listed_values = Vec::new();
         for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
-            listed.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);
-            *number = listed.len() as u32 - 1;
+            listed_values.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);
+            *number = listed_values.len() as u32 - 1;
         }
-        distribution.values = listed;
+        distribution.values = listed_values;
         Ok(ColumnRecord { type_oid, rows, distribution, ..ColumnRecord::default() })
     }
 
@@ -110,6 +113,7 @@ impl ColumnRecord {
             ids.extend(texts.flat_map(|text| table.read_by(text)).map(|at| table.columns[at].id));
             ids.extend(index.columns.iter().map(|column| column.number));
         }
+
         let mut versions = Vec::<u64>::new();
         for (_, column) in table.visible().filter(|(_, column)| ids.contains(&column.id)) {
             let changed = table.annotation(AnnotationKind::TypeChange, column.id).and_then(|text| text.parse().ok());
@@ -126,9 +130,11 @@ impl ColumnRecord {
                 _ => Err(SqlError::internal("a converted value has no binary format")),
             }
         };
+
         for value in &mut self.distribution.values {
             *value = convert(std::mem::take(value))?;
         }
+
         let Some(element) = element_type(self.type_oid) else { return Ok(()) };
         for value in self.distribution.elements.iter_mut().flat_map(|elements| &mut elements.values) {
             // The conversion takes arrays. The header has the number of dimensions, the flag for NULLs, the type of the
@@ -155,13 +161,14 @@ pub(super) fn compute_column_stats(
     names: &[String],
     default_target: u32,
 ) -> Vec<ColumnRecord> {
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     for (at, column) in table.visible().filter(|(_, column)| names.is_empty() || names.contains(&column.name)) {
         let target = column_target(table, column).unwrap_or(default_target);
         let column_summary = summary.and_then(|summary| summary.columns.get(&column.id));
         if target == 0 || column.is_virtual || (summary.is_some() && column_summary.is_none()) {
             continue;
         }
+
         let column_type = column.column_type;
         let sampled = sample.rows.iter().map(|row| values::value(&row[at], column_type)).collect::<SqlResult<Vec<_>>>();
         // A descriptor has the collator only of a column whose keys need it.
@@ -171,14 +178,15 @@ pub(super) fn compute_column_stats(
             column.collator
         };
         let order = (column_type.pg_type.oid(), collator);
-        let found =
+
+        let record =
             sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, column_summary, target));
-        if let Ok(found) = found {
-            let found = ColumnRecord { number: column.id, inherited: summary.is_none(), ..found };
-            all.push(found.with_type_versions(table));
+        if let Ok(record) = record {
+            let record = ColumnRecord { number: column.id, inherited: summary.is_none(), ..record };
+            records.push(record.with_type_versions(table));
         }
     }
-    all
+    records
 }
 
 /// What an analysis computes for one index.
@@ -208,6 +216,7 @@ impl IndexAnalysis {
                 keys.push((Expression::computed(&key.expr, table).ok()?, at as u32 + 1, target));
             }
         }
+
         if keys.iter().all(|(_, _, target)| *target == 0) {
             keys.clear();
         }
@@ -226,23 +235,25 @@ impl IndexAnalysis {
             {
                 continue;
             }
+
             contained += 1.0;
-            for ((key, _, _), all) in self.keys.iter().zip(&mut computed) {
-                all.push(values::value(&key.eval(row, evaluator)?, key.gives())?);
+            for ((key, _, _), key_values) in self.keys.iter().zip(&mut computed) {
+                key_values.push(values::value(&key.eval(row, evaluator)?, key.gives())?);
             }
         }
+
         let rows = (contained * sample.total as f64 / sample.rows.len() as f64).ceil();
-        let mut all = Vec::new();
+        let mut records = Vec::new();
         for ((key, number, target), computed) in self.keys.iter().zip(&computed) {
             let order = (key.gives().pg_type.oid(), key.collator());
             if *target > 0
                 && !computed.is_empty()
-                && let Ok(found) = ColumnRecord::new(computed, order, rows, None, *target)
+                && let Ok(record) = ColumnRecord::new(computed, order, rows, None, *target)
             {
-                all.push(ColumnRecord { index: self.oid, number: *number, ..found }.with_type_versions(table));
+                records.push(ColumnRecord { index: self.oid, number: *number, ..record }.with_type_versions(table));
             }
         }
-        Ok(all)
+        Ok(records)
     }
 }
 
@@ -309,9 +320,11 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
     if conversions.is_empty() {
         return Ok(());
     }
+
     let txn = client.begin().await?;
     let stored = txn.get_many(&[statistics_key(COLUMN_STATISTICS, old.storage_id)]).await?;
     let [Some(stored)] = &stored[..] else { return Ok(()) };
+
     let mut columns = valid_records(stored, old)?;
     columns.retain_mut(|column| match conversions.iter().find(|(type_oid, _)| *type_oid == column.type_oid) {
         Some((_, conversion)) => column.convert(conversion).is_ok(),
@@ -339,9 +352,11 @@ pub async fn copy(client: &Client, moves: &[(u32, u32)]) -> SqlResult<()> {
     if moves.is_empty() {
         return Ok(());
     }
+
     let (old_ids, new_ids): (Vec<u32>, Vec<u32>) = moves.iter().copied().unzip();
     let keys = Vec::from_iter(old_ids.iter().chain(&new_ids).map(|id| statistics_key(COLUMN_STATISTICS, *id)));
     let stored = client.begin().await?.get_many(&keys).await?;
+
     for new in moves.len()..keys.len() {
         if let (Some(records), None) = (&stored[new - moves.len()], &stored[new]) {
             let txn = client.begin().await?;

@@ -53,9 +53,12 @@ impl RankedValues {
     pub fn new(keys: &[Option<Vec<u8>>]) -> Self {
         let mut sorted = Vec::from_iter(keys.iter().enumerate().filter_map(|(row, key)| Some((key.as_ref()?, row))));
         sorted.sort_unstable();
+
         let mut ranked = RankedValues { ranks: vec![NULL; keys.len()], ..RankedValues::default() };
         for (rank, equal) in sorted.chunk_by(|left, right| left.0 == right.0).enumerate() {
-            equal.iter().for_each(|(_, row)| ranked.ranks[*row] = rank as u32);
+            for (_, row) in equal {
+                ranked.ranks[*row] = rank as u32;
+            }
             ranked.counts.push(equal.len() as u32);
             ranked.first_rows.push(equal[0].1);
             ranked.lengths.push(equal[0].0.len());
@@ -91,6 +94,7 @@ impl RankedValues {
     fn correlation(&self) -> Option<f32> {
         let mut sorted = Vec::from_iter(self.ranks.iter().filter(|rank| **rank != NULL).enumerate());
         sorted.sort_by_key(|(_, rank)| **rank);
+
         let count = sorted.len() as f64;
         let products: f64 = sorted.iter().enumerate().map(|(by_value, (by_row, _))| (by_value * by_row) as f64).sum();
         let sum = (count - 1.0) * count / 2.0;
@@ -175,29 +179,34 @@ impl Distribution {
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at
     /// most. Leaves `width` and `values` to the caller.
     pub fn new(sample: &RankedValues, rows: f64, distinct: f64, target: u32) -> Self {
-        let drawn = sample.ranks.len().max(1) as f64;
+        let sample_size = sample.ranks.len().max(1) as f64;
         let target = sample.cap_target(target);
-        let null_share = f64::from(sample.count(NULL)) / drawn;
+        let null_share = f64::from(sample.count(NULL)) / sample_size;
         let listable = || (0..sample.counts.len() as u32).filter(|rank| sample.is_short_enough(*rank));
+
         let mut common = Vec::from_iter(listable().filter(|rank| sample.count(*rank) > 1));
         common.sort_by_key(|rank| Reverse(sample.count(*rank)));
         common.truncate(target);
         let is_complete = common.len() == sample.counts.len() && distinct * 10.0 <= rows;
-        if !is_complete && drawn < rows {
+        if !is_complete && sample_size < rows {
             let counts = Vec::from_iter(common.iter().map(|rank| f64::from(sample.count(*rank))));
-            common.truncate(significant_mcv_count(&counts, distinct, null_share, drawn, rows));
+            common.truncate(significant_mcv_count(&counts, distinct, null_share, sample_size, rows));
         }
+
         let mut is_common = vec![false; sample.counts.len()];
-        common.iter().for_each(|rank| is_common[*rank as usize] = true);
+        for rank in &common {
+            is_common[*rank as usize] = true;
+        }
         let rare = Vec::from_iter(listable().filter(|rank| !is_common[*rank as usize]));
         let buckets = rare.len().saturating_sub(1).min(target);
         let sorted =
             Vec::from_iter(rare.iter().flat_map(|rank| std::iter::repeat_n(*rank, sample.count(*rank) as usize)));
         let bounds = (0..=buckets).filter(|_| buckets > 0).map(|bucket| sorted[bucket * (sorted.len() - 1) / buckets]);
+
         Distribution {
             null_share,
             distinct,
-            frequencies: common.iter().map(|rank| (f64::from(sample.count(*rank)) / drawn) as f32).collect(),
+            frequencies: common.iter().map(|rank| (f64::from(sample.count(*rank)) / sample_size) as f32).collect(),
             common,
             bounds: bounds.collect(),
             correlation: sample.correlation(),

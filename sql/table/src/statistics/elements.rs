@@ -55,6 +55,7 @@ impl ElementCounter {
             if std::mem::replace(&mut tally.last_row, row) == row {
                 continue;
             }
+
             tally.rows += 1;
             self.total += 1;
             if self.total.is_multiple_of(self.bucket_width) {
@@ -67,15 +68,17 @@ impl ElementCounter {
     /// Returns the `target_count` most common elements at most, in the order of their sort keys.
     fn most_common(&self, target_count: usize) -> Vec<&ElementCount> {
         let cutoff = MIN_COUNT_PER_ERROR * self.total / self.bucket_width;
-        let mut bytes = 0;
         let listable = self.tallies.iter().filter(|(key, tally)| tally.rows > cutoff && key.len() <= MAX_VALUE_BYTES);
         let mut common = Vec::from_iter(listable);
         common.sort_by_key(|(_, tally)| Reverse(tally.rows));
         common.truncate(target_count);
+
+        let mut bytes = 0;
         common.retain(|(key, _)| {
             bytes += key.len();
             bytes <= MAX_LIST_BYTES
         });
+
         common.sort_by_key(|(key, _)| *key);
         common.into_iter().map(|(_, tally)| tally).collect()
     }
@@ -101,6 +104,7 @@ impl ElementDistribution {
     ) -> SqlResult<Option<Self>> {
         let Some(element) = element_type(type_oid) else { return Ok(None) };
         let target_count = target as usize * ELEMENTS_PER_TARGET;
+
         let mut counter = ElementCounter::new(target_count);
         let mut with_nulls = 0;
         let mut are_arrays = false;
@@ -124,14 +128,17 @@ impl ElementDistribution {
             }
             counter.add_row(elements);
         }
+
         if counter.row_counts.is_empty() {
             return Ok(None);
         }
+
         let common = counter.most_common(target_count);
         let mut counts = Vec::from_iter(common.iter().map(|tally| tally.rows));
         if let (Some(least), Some(greatest)) = (counts.iter().copied().min(), counts.iter().copied().max()) {
             counts.extend([least, greatest].into_iter().chain(are_arrays.then_some(with_nulls)));
         }
+
         let rows = counter.row_counts.len() as f64;
         Ok(Some(ElementDistribution {
             values: common.iter().map(|tally| pg::io::send(element, &tally.value)).collect::<pg::Result<_>>()?,

@@ -158,6 +158,7 @@ impl TableStatistics {
         if let Some(cached) = self.decoded_columns.lock().get(&(id, column_type)) {
             return Some(Arc::clone(cached));
         }
+
         let codec = TableCodec::new(table);
         let mut row = vec![Datum::Null; table.columns.len()];
         let wanted_columns = Vec::from_iter((0..row.len()).map(|position| position == at));
@@ -179,6 +180,7 @@ impl TableStatistics {
                 Arc::default(),
             ));
         };
+
         let mut summary = Summary { rows, ..before.summary.clone() };
         let factor = rows as f64 / before.summary.rows.max(1) as f64;
         summary.bytes = (summary.bytes as f64 * factor) as u64;
@@ -188,6 +190,7 @@ impl TableStatistics {
         {
             column.distinct *= factor;
         }
+
         Some(Self::new(summary, SortedRun::parse(before.sample.bytes().clone()).ok()?, Arc::clone(&before.objects)))
     }
 }
@@ -266,16 +269,16 @@ async fn cached_objects(client: &Client, ids: &[u32]) -> SqlResult<Arc<[CachedOb
 /// Returns the row counts, sizes and column estimates of all analysed tables, by storage id.
 pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     let txn = client.begin().await?;
-    let mut all = BTreeMap::new();
+    let mut summaries = BTreeMap::new();
     let mut scan =
         txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, store::STATISTICS, SUMMARIES), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let storage_id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a table's statistics"))?;
-            all.insert(u32::from_be_bytes(*storage_id), record::record_of(&value)?);
+            summaries.insert(u32::from_be_bytes(*storage_id), record::record_of(&value)?);
         }
     }
-    Ok(all)
+    Ok(summaries)
 }
 
 /// Returns the positions of the columns that ANALYZE asks the stores to preload into their columnar cache: those with
@@ -297,18 +300,18 @@ fn compute_index_stats(
     evaluator: SharedEvaluator<'_>,
 ) -> SqlResult<Vec<ColumnRecord>> {
     let indexes = IndexAnalysis::of_table(table, options.columns.is_empty().then_some(options.target));
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     if !indexes.is_empty()
         && let Some(sample) = RowSample::new(sampler, table, std::slice::from_ref(table))?
     {
         for index in &indexes {
             match index.run(table, &sample, &evaluator) {
                 Err(error) if options.automatic => tracing::debug!(%error, "an index was not analysed"),
-                result => all.extend(result?),
+                result => records.extend(result?),
             }
         }
     }
-    Ok(all)
+    Ok(records)
 }
 
 /// Reads the next rows of a scan. If `job` is given, the read is accounted to that background job, whose progress
@@ -366,6 +369,7 @@ impl Statistics {
         let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let mut cache = self.cache.lock();
         let entry = cache.entries.get_mut(&table.storage_id).filter(|entry| now.since(entry.read_at) < CACHED_FOR)?;
+
         let rows = entry.statistics.as_ref().map_or(0, |statistics| statistics.summary.rows);
         if changes >= rows.max(LEAST_ROWS) {
             let net_rows = self.net_rows(table);
@@ -402,6 +406,7 @@ impl Statistics {
         let net_rows = stored.as_ref().map_or(0, |_| self.net_rows(table));
         let analysed_us =
             |statistics: Option<&TableStatistics>| statistics.map_or(0, |statistics| statistics.summary.analysed_us);
+
         let cache = &mut *self.cache.lock();
         if let Some(entry) = cache.entries.get_mut(&table.storage_id)
             && analysed_us(entry.statistics.as_deref()) == analysed_us(stored.as_ref())
@@ -409,6 +414,7 @@ impl Statistics {
             entry.read_at = read_at;
             return;
         }
+
         let entry = CacheEntry { read_at, statistics: stored.map(Arc::new), net_rows };
         cache.bytes += entry.bytes();
         cache.bytes -= cache.entries.put(table.storage_id, entry).map_or(0, |old| old.bytes());
@@ -450,15 +456,19 @@ impl Statistics {
         job: Option<Job>,
     ) -> SqlResult<Vec<SqlError>> {
         let sampled = self.sample_and_store(table, options, evaluator, job.as_ref()).await;
-        let (narrow, warnings) = if let Some(job) = job { job.end(sampled) } else { sampled }?;
+        let sampled = if let Some(job) = job { job.end(sampled) } else { sampled };
+        let (narrow, warnings) = sampled?;
+
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
         self.counters.add(counter, pg::oids::oid_of(table.id), 1);
         if narrow.is_empty() {
             return Ok(warnings);
         }
+
         let job = options.automatic.then(|| self.client.jobs().start(JobKind::ColumnBlocks, table.rows().start, 0));
         let built = self.build_columnar_cache(table, &narrow, job.as_ref()).await;
-        if let Err(error) = if let Some(job) = job { job.end(built) } else { built } {
+        let built = if let Some(job) = job { job.end(built) } else { built };
+        if let Err(error) = built {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
         Ok(warnings)
@@ -467,18 +477,21 @@ impl Statistics {
     /// Describes the columns of a table together with its descendants, from their stored samples.
     pub async fn analyze_hierarchy(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<()> {
         let members = options.catalog.visible_descendants(table.id);
-        let mut summaries = Vec::new();
         if members.len() <= 1 {
             return Ok(());
         }
+
+        let mut summaries = Vec::new();
         for member in members {
             let stored = read(&self.client, member.storage_id).await?;
             summaries.extend(stored.map(|stored| (member, stored)));
         }
+
         let members =
             Vec::from_iter(summaries.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
         let Some(sample) = RowSample::of_stored(table, &members)? else { return Ok(()) };
         let columns = column::compute_column_stats(table, &sample, None, &options.columns, options.target);
+
         let txn = self.client.begin().await?;
         column::write_records(&txn, table, columns).await?;
         column::commit(&txn).await
@@ -491,6 +504,7 @@ impl Statistics {
         let key = statistics_key(SUMMARIES, table.storage_id);
         let Some(stored) = txn.get(&key).await? else { return Ok(()) };
         let mut summary: Summary = record::record_of(&stored)?;
+
         let mut rows = 0;
         let mut bytes = 0;
         let mut scan = txn.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
@@ -500,6 +514,7 @@ impl Statistics {
                 bytes += (row_key.len() + value.len()) as u64;
             }
         }
+
         summary.vacuum_rows = Some(rows);
         summary.vacuum_bytes = Some(bytes);
         txn.put(key, record::versioned(&summary))?;
@@ -530,7 +545,9 @@ impl Statistics {
             let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
             let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
             while let Some(page) = next_page(&mut scan, job, |page| page.row_count).await? {
-                page.rows.iter().for_each(|(key, value)| sampler.consider_row(key, value));
+                for (key, value) in &page.rows {
+                    sampler.consider_row(key, value);
+                }
                 yield_once().await;
             }
         }
@@ -551,11 +568,8 @@ impl Statistics {
         } else {
             None
         };
-        ExtendedStatsAnalysis::new(
-            table,
-            options,
-            [RowSample::new(sampler, table, std::slice::from_ref(table))?, inherited],
-        )
+        let own_sample = RowSample::new(sampler, table, std::slice::from_ref(table))?;
+        ExtendedStatsAnalysis::new(table, options, [own_sample, inherited])
     }
 
     /// Samples a table and stores its statistics. Returns the columns for which to prebuild the columnar cache, and the
@@ -567,18 +581,21 @@ impl Statistics {
         evaluator: Option<SharedEvaluator<'_>>,
         job: Option<&Job>,
     ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
+        // The counter is cleared before the scan, so that changes made during the scan count towards the next analysis.
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let sampler = self.sample_tables(std::slice::from_ref(table), job).await?;
         let mut columns = match evaluator {
             Some(evaluator) => compute_index_stats(table, &sampler, options, evaluator)?,
             None => Vec::new(),
         };
+
         let objects = Vec::from_iter(objects_of(&options.catalog, table.id).map(|object| object.id));
         let ExtendedStatsAnalysis { records, warnings } = if objects.is_empty() {
             ExtendedStatsAnalysis::default()
         } else {
             self.analyze_objects(table, &sampler, options, job).await?
         };
+
         let (summary, sample) = sampler.finish(table)?;
         let analysed_us = self.clock.wall_us();
         let target = Some(options.target);
@@ -593,6 +610,7 @@ impl Statistics {
                 options.target,
             ));
         }
+
         let txn = self.client.begin().await?;
         column::write_records(&txn, table, columns).await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
@@ -601,6 +619,7 @@ impl Statistics {
             txn.put(statistics_key(OBJECT_STATISTICS, *id), record::versioned(data))?;
         }
         column::commit(&txn).await?;
+
         let objects = cached_objects(&self.client, &summary.objects).await?;
         self.cache_statistics(table, Some(TableStatistics::new(summary, sample, objects)));
         Ok((narrow, warnings))
@@ -621,6 +640,7 @@ impl Statistics {
             futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.analyze_requested.notified())).await;
             let current = catalog.current();
             self.counters.prune(&current);
+
             let missing = std::mem::take(&mut *self.tables_without_stats.lock());
             for table in Vec::from_iter(current.tables().cloned()) {
                 let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
@@ -638,6 +658,7 @@ impl Statistics {
         if beyond < rows / 10 {
             return Ok(());
         }
+
         let current = catalog.current();
         // Expressions are compiled in the catalog of their database, and with its types.
         let home = current
@@ -646,10 +667,12 @@ impl Statistics {
             .find(|database_catalog| database_catalog.has(table.id));
         let home = home.unwrap_or(current);
         let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
+
         // After a bulk load, even a recent analysis by another node is outdated.
         let interval = if changes >= (rows / 2).max(URGENT_ROWS) { Duration::ZERO } else { NAP };
         let job = self.client.start_exclusive_job(JobKind::Statistics, table.rows().start, interval).await;
         let Some(job) = job else { return Ok(()) };
+
         let statistics = Arc::clone(self);
         let database = home.searched().database;
         let options = AnalyzeOptions::for_auto_analyze(home);
@@ -660,6 +683,7 @@ impl Statistics {
             crate::counters::clear_modified_rows(&statistics.client, &table).await
         };
         let analysis = user_types::in_session(database, analysis);
+
         let Some(background) = &self.background_runtime else { return analysis.await };
         // Dropping the `result` handle cancels the analysis.
         let (analysis, result) = analysis.remote_handle();

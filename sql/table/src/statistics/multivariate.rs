@@ -130,20 +130,22 @@ impl MultivariateStatistics {
     /// entries at most. The result names values by their ranks.
     pub fn new(sample: &[RankedValues], rows: u64, kinds: StatisticsKinds, target: u32) -> Self {
         let describe = |key: &RankedValues| Distribution::new(key, rows as f64, key.distinct(rows as f64), target);
-        let mut all = MultivariateStatistics { rows, keys: sample.iter().map(describe).collect(), ..Self::default() };
+        let mut statistics =
+            MultivariateStatistics { rows, keys: sample.iter().map(describe).collect(), ..Self::default() };
         let drawn = sample.first().map_or(0, |key| key.ranks.len());
         if sample.len() < 2 || drawn == 0 {
-            return all;
+            return statistics;
         }
+
         if kinds.distinct || kinds.dependencies {
-            all.add_supersets(sample, kinds, &[], &SampleGroups::single_group(drawn));
-            all.distinct.sort_by_key(|count| count.keys.len());
-            all.dependencies.sort_by_key(|dependency| dependency.determinant.len());
+            statistics.add_supersets(sample, kinds, &[], &SampleGroups::single_group(drawn));
+            statistics.distinct.sort_by_key(|count| count.keys.len());
+            statistics.dependencies.sort_by_key(|dependency| dependency.determinant.len());
         }
         if kinds.common {
-            all.common = most_common(sample, drawn, rows as f64, target);
+            statistics.common = most_common(sample, drawn, rows as f64, target);
         }
-        all
+        statistics
     }
 
     /// Adds the counts and dependencies of each set that extends `keys` by later keys, in lexicographic order. `groups`
@@ -153,19 +155,20 @@ impl MultivariateStatistics {
         for added in all.clone().filter(|added| keys.last().is_none_or(|last| added > last)) {
             let keys = [keys, &[added][..]].concat();
             let groups = groups.split(&sample[added as usize]);
+
             if kinds.distinct && keys.len() > 1 {
                 let share = groups.of_row.len() as f64 / self.rows.max(1) as f64;
                 let count = distribution::estimate_ndistinct(groups.sizes.iter().copied(), share);
                 self.distinct.push(DistinctCount { keys: keys.clone(), count });
             }
+
             for dependent in all.clone().filter(|other| kinds.dependencies && !keys.contains(other)) {
                 let degree = groups.degree(&sample[dependent as usize]);
-                self.dependencies.extend((degree > 0.0).then(|| Dependency {
-                    determinant: keys.clone(),
-                    dependent,
-                    degree,
-                }));
+                if degree > 0.0 {
+                    self.dependencies.push(Dependency { determinant: keys.clone(), dependent, degree });
+                }
             }
+
             self.add_supersets(sample, kinds, &keys, &groups);
         }
     }
@@ -176,6 +179,7 @@ impl MultivariateStatistics {
         let mut ranks = Vec::new();
         let Distribution { common, bounds, .. } = &mut self.keys[key];
         let combined = self.common.iter_mut().map(|combination| &mut combination.values[key]);
+
         for value in common.iter_mut().chain(bounds).chain(combined).filter(|value| **value != NULL) {
             let rank = *value;
             *value = *numbers.entry(rank).or_insert_with(|| {
@@ -192,21 +196,24 @@ fn most_common(sample: &[RankedValues], drawn: usize, rows: f64, target: u32) ->
     /// A combination is listed only if the relative standard error of its frequency is at most this.
     const MAX_ERROR: f64 = 0.2;
     let groups = sample.iter().fold(SampleGroups::single_group(drawn), |groups, key| groups.split(key));
-    let (drawn, unseen) = (drawn as f64, (rows - drawn as f64).max(0.0));
+    let drawn = drawn as f64;
+    let unseen = (rows - drawn).max(0.0);
     let least = drawn * unseen / (unseen + MAX_ERROR * MAX_ERROR * drawn * (rows - 1.0)).max(1.0);
+
     let frequent = groups.sizes.iter().zip(&groups.first_rows).filter(|(size, _)| **size as f64 >= least);
-    let mut found = Vec::from_iter(
+    let mut candidates = Vec::from_iter(
         frequent.map(|(size, row)| (Reverse(*size), Vec::from_iter(sample.iter().map(|key| key.ranks[*row])))),
     );
-    found.retain(|(_, ranks)| sample.iter().zip(ranks).all(|(key, rank)| key.is_short_enough(*rank)));
-    found.sort_unstable();
-    found.truncate(sample.iter().map(|key| key.cap_target(target)).min().unwrap_or(0));
+    candidates.retain(|(_, ranks)| sample.iter().zip(ranks).all(|(key, rank)| key.is_short_enough(*rank)));
+    candidates.sort_unstable();
+    candidates.truncate(sample.iter().map(|key| key.cap_target(target)).min().unwrap_or(0));
+
     let combination = |(Reverse(size), values): (Reverse<usize>, Vec<u32>)| Combination {
         frequency: size as f64 / drawn,
         base_frequency: sample.iter().zip(&values).map(|(key, rank)| f64::from(key.count(*rank)) / drawn).product(),
         values,
     };
-    found.into_iter().map(combination).collect()
+    candidates.into_iter().map(combination).collect()
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub(super) fn rank_values(values: &[Value], type_oid: u32, collator: Option<Coll
 /// PostgreSQL, documents and ranges are not listed and count as unique, and nothing is known of the values of a type
 /// without an order. Arrays and documents get a distribution of their elements.
 pub(super) fn adapt_to_type(
-    found: &Distribution,
+    distribution: &Distribution,
     values: &[Value],
     type_oid: u32,
     collator: Option<Collator>,
@@ -59,11 +59,11 @@ pub(super) fn adapt_to_type(
     let base = pg::types::below_domains(type_oid, -1).0;
     let is_range = pg::catalog::type_of(base).is_some_and(|row| matches!(row.kind_code(), b'r' | b'm'));
     let whole = if is_range || base == pg::oid::TSVECTOR {
-        Distribution { distinct: rows * (1.0 - found.null_share), ..found.without_lists() }
+        Distribution { distinct: rows * (1.0 - distribution.null_share), ..distribution.without_lists() }
     } else if pg::keys::is_ordered(type_oid) {
-        found.clone()
+        distribution.clone()
     } else {
-        Distribution { distinct: 0.0, ..found.without_lists() }
+        Distribution { distinct: 0.0, ..distribution.without_lists() }
     };
     Ok(Distribution { elements: ElementDistribution::new(values, type_oid, collator, target)?, ..whole })
 }
@@ -123,14 +123,17 @@ impl Definition {
         let stored = catalog.definition_of(object.id)?;
         let definition =
             stored.first::<Statistics>().ok_or_else(|| SqlError::internal("a statistics object has no row"))?;
+
         let texts = definition.columns.iter().map(|name| StoredSql::expression(&quoted(name)));
         let texts = texts.chain(definition.expressions.iter().cloned());
         let keys = texts.map(|sql| Expression::in_catalog(&sql, table, catalog)).collect::<SqlResult<Vec<_>>>()?;
         let columns = definition.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
+
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
         let types = read
             .flat_map(|column_type| [i64::from(column_type.pg_type.oid()), i64::from(column_type.type_mod)])
             .collect();
+
         let has = |kind: u8| definition.kinds.contains(&kind);
         let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
         let of_columns = columns.iter().filter_map(|at| column_target(table, &table.columns[*at])).max();
@@ -164,6 +167,7 @@ impl Definition {
             all_ranks.push(rank_values(&computed, key.gives().pg_type.oid(), key.collator())?);
             all_values.push(computed);
         }
+
         let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
         for (at, key) in self.keys.iter().enumerate() {
             let type_oid = key.gives().pg_type.oid();
@@ -180,10 +184,13 @@ impl Definition {
     /// Converts the `record` of a statistics object for its copy in another database, whose definition this is. Each
     /// oid has become `new_oid(oid)` there. Returns `None` if the record no longer fits the types of the keys.
     pub fn renumbered(&self, mut record: ObjectRecord, new_oid: &dyn Fn(u32) -> u32) -> Option<ObjectRecord> {
-        record.types.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
+        for oid in record.types.iter_mut().step_by(2) {
+            *oid = new_oid(*oid as u32).into();
+        }
         if record.types != self.types {
             return None;
         }
+
         for data in record.own_stats.iter_mut().chain(&mut record.inherited_stats) {
             for (distribution, key) in data.keys.iter_mut().zip(&self.keys) {
                 distribution.renumber_oids(key.gives().pg_type.oid(), new_oid)?;
@@ -199,6 +206,7 @@ impl Definition {
         if record.types != self.types || data.keys.len() != self.keys.len() {
             return None;
         }
+
         let decoded = |(key, distribution): (&Expression, &Distribution)| {
             let all = distribution.values.iter().map(|bytes| values::opaque_value(bytes, key.gives().pg_type).ok());
             all.collect::<Option<Vec<Value>>>()
@@ -253,6 +261,7 @@ impl CachedObject {
         if let Some((_, cached)) = self.decoded_data.lock().as_ref().filter(|(candidate, _)| *candidate == versions) {
             return cached[usize::from(inherited)].clone();
         }
+
         let definition = Definition::compile(object, table, catalog).ok();
         let both = [false, true].map(|inherited| definition.as_ref()?.decode(&self.record, inherited).map(Arc::new));
         *self.decoded_data.lock() = Some((versions, both.clone()));

@@ -26,6 +26,7 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
     if tables.is_empty() {
         return Ok(());
     }
+
     let summaries = super::summaries(client).await?;
     let txn = client.begin().await?;
     for id in tables.iter().copied().filter(|id| catalog.by_id(*id).is_some()) {
@@ -33,6 +34,7 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
         let rows: u64 = members.filter_map(|member| Some(summaries.get(&member.storage_id)?.rows)).sum();
         txn.put(statistics_key(PARTITIONED_ROWS, id), record::versioned(&RowCountRecord { rows }))?;
     }
+
     match store::commit(&txn).await {
         // A write conflict is harmless: another analysis has just stored its result, or the table was dropped.
         Err(error) if !error.is_retryable() => Err(error.into()),
@@ -43,15 +45,15 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
 /// Returns the row counts of all analysed partitioned tables, by table id.
 pub async fn row_counts(client: &Client) -> SqlResult<BTreeMap<u32, u64>> {
     let txn = client.begin().await?;
-    let mut all = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     let range = index_range(SQL_KEYSPACE, store::STATISTICS, PARTITIONED_ROWS);
     let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a partitioned table's row count"))?;
             let count: RowCountRecord = record::record_of(&value)?;
-            all.insert(u32::from_be_bytes(*id), count.rows);
+            counts.insert(u32::from_be_bytes(*id), count.rows);
         }
     }
-    Ok(all)
+    Ok(counts)
 }

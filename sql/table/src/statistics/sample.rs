@@ -99,6 +99,7 @@ impl Sampler {
         let bytes = key.len() + value.len();
         self.summary.rows += 1;
         self.summary.bytes += bytes as u64;
+
         if self.hash_cutoff.is_some_and(|bound| hash >= bound) {
             return;
         }
@@ -131,20 +132,22 @@ impl Sampler {
     pub(super) fn finish(mut self, table: &TableDescriptor) -> SqlResult<(Summary, SortedRun)> {
         /// Bytes of an encoded single value that are not payload: the row format's version and the field's tag.
         const FRAME_BYTES: usize = 2;
+
         let codec = TableCodec::new(table);
-        let mut seen = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
+        let mut tallies = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
         for (_, key, value) in &self.sampled_rows {
             let row = codec.decode(key, value)?;
             for ((datum, column), (counts, bytes)) in
-                row.iter().zip(&table.columns).zip(&mut seen).filter(|((datum, _), _)| !datum.is_null())
+                row.iter().zip(&table.columns).zip(&mut tallies).filter(|((datum, _), _)| !datum.is_null())
             {
                 let stored = alone(column, datum);
                 *counts.entry(hash(&stored)).or_default() += 1;
                 *bytes += stored.len() - FRAME_BYTES;
             }
         }
+
         let drawn = self.sampled_rows.len() as f64;
-        for (column, (counts, bytes)) in table.columns.iter().zip(seen).filter(|_| drawn > 0.0) {
+        for (column, (counts, bytes)) in table.columns.iter().zip(tallies).filter(|_| drawn > 0.0) {
             let values: usize = counts.values().sum();
             let distinct = estimate_ndistinct(counts.values().copied(), drawn / self.summary.rows as f64);
             let summary = ColumnSummary {
@@ -154,9 +157,12 @@ impl Sampler {
             };
             self.summary.columns.insert(column.id, summary);
         }
+
         self.thin_out(STORED_ROWS, STORED_BYTES);
         let mut rows = SortedRunBuilder::default();
-        self.sampled_rows.iter().for_each(|(_, key, value)| rows.push(key, value));
+        for (_, key, value) in &self.sampled_rows {
+            rows.push(key, value);
+        }
         Ok((self.summary, rows.sort()?))
     }
 }

@@ -65,6 +65,7 @@ impl SampleColumn {
             return None;
         }
         drop(cache);
+
         let column = self.values.iter().map(evaluator(&expr)).collect::<Option<_>>().map(SampleColumn::new);
         self.derived.lock().push((expr, column.clone()));
         column

@@ -54,6 +54,7 @@ impl Target {
             if at + 1 == rows.len() {
                 writer.pending.parent_keys = locks.parent_keys.clone();
             }
+
             // Large rows can spill within the batch, and the buffer then misses their duplicates.
             let is_early = !locks.omitted_keys.is_empty() && !txn.has_spilled();
             let reserved: &[Bytes] = if is_early { &locks.omitted_keys } else { &[] };
@@ -66,6 +67,7 @@ impl Target {
     /// an order in which the updates could have run one by one without a duplicate key ([`sequential_order`]).
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
         if let ConflictCheck::Locked(locking) = options.conflict_check {
+            // A row whose key changes needs the lock that conflicts with the locks of foreign key checks.
             let is_weak =
                 |change: &&Change| self.changes_key(change) && !txn.holds_row(&change.old_key, RowLockMode::KeyWrite);
             let keys = Vec::from_iter(changes.iter().filter(is_weak).map(|change| change.old_key.clone()));
@@ -73,6 +75,7 @@ impl Target {
                 Box::pin(locking.lock(txn, &keys, RowLockMode::KeyWrite, false)).await?;
             }
         }
+
         let mut versions = std::collections::VecDeque::with_capacity(changes.len());
         let mut order = Vec::new();
         let mut published = Vec::new();
@@ -85,6 +88,7 @@ impl Target {
                     _ => sequential_order(&Vec::from_iter(versions.iter().map(|new| (self, new))))?,
                 };
             }
+
             if step < changes.len() {
                 self.check_row(&change.row, options.settings)?;
                 versions.push_back(writer.begin_update(change)?);
@@ -94,6 +98,7 @@ impl Target {
             Ok(heap_bytes(&change.row))
         };
         self.write_each(txn, 2 * changes.len(), options, update).await?;
+
         record_updates(&published)?;
         Ok(order)
     }

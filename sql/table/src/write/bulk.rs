@@ -70,10 +70,12 @@ impl ColumnarCacheWarmer {
         {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
+
         let (rows, bytes) = &self.width_sample;
         let loaded_to = std::mem::replace(&mut self.loading_to, last_key.map(prefix_end));
         let is_worth = last_key.is_some() && *rows >= BLOCKS_FROM_ROWS;
         let Some(end) = loaded_to.filter(|end| is_worth && *end > self.built_to) else { return };
+
         let narrow = table.visible().map(|(at, _)| at).filter(|at| bytes[*at] <= rows * u64::from(NARROW_BYTES));
         let range = KeyRange::new(std::mem::replace(&mut self.built_to, end.clone()), end);
         self.pending_build =
@@ -102,15 +104,25 @@ impl BulkWriter {
     pub fn new(client: Client, target: Target, xmin: Xmin, space: &SpillSpace) -> Self {
         tracing::trace!(write_path = "bulk load");
         let target = Arc::new(target);
+
         let loader = |distinct, chunk_bytes| {
             Loader::new(client.clone(), Arc::clone(&target), space.clone(), distinct, chunk_bytes)
         };
         let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let rows = loader(target.table.primary_key.is_some(), CHUNK_BYTES);
-        let blocks = ColumnarCacheWarmer::new(&target.table);
-        let (recorder, sampler, buffers) = Default::default();
-        BulkWriter { client, rows, indexes, cache_warmer: blocks, target, xmin, recorder, sampler, buffers }
+
+        BulkWriter {
+            client,
+            rows,
+            indexes,
+            cache_warmer: ColumnarCacheWarmer::new(&target.table),
+            target,
+            xmin,
+            recorder: Default::default(),
+            sampler: Default::default(),
+            buffers: Default::default(),
+        }
     }
 
     /// Makes the writer draw a sample of its rows, which saves a scan for the table's statistics.
@@ -144,12 +156,16 @@ impl BulkWriter {
     /// [`BulkWriter::finish`].
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
+
         let [key, value, entry] = &mut self.buffers;
         self.target.codec.key_into(row, key)?;
         self.target.codec.stamped_value_into(row, self.xmin, value)?;
-        self.sampler.iter_mut().for_each(|sampler| sampler.consider_row(key, value));
+        if let Some(sampler) = &mut self.sampler {
+            sampler.consider_row(key, value);
+        }
         self.cache_warmer.sample_row(row);
         self.cache_warmer.step_bytes += key.len() + value.len();
+
         if self.rows.push(key, value) {
             Box::pin(self.rows.advance()).await?;
             if self.cache_warmer.step_bytes >= WARM_STEP_BYTES {
@@ -157,6 +173,7 @@ impl BulkWriter {
                 self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
             }
         }
+
         for (index, loader) in self.target.indexes.iter().zip(&mut self.indexes) {
             let mut is_full = false;
             if !index.descriptor.only_pruned {
@@ -166,6 +183,7 @@ impl BulkWriter {
                 return Err(Box::pin(prefer_primary_key_error(&mut self.rows, error)).await);
             }
         }
+
         if let Some(recorder) = &mut self.recorder
             && recorder.push(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))?
         {
@@ -180,9 +198,11 @@ impl BulkWriter {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush().await?;
         }
+
         let loaders = std::iter::once(&mut self.rows).chain(&mut self.indexes);
         let loads = Vec::from_iter(loaders.map(Loader::finish));
         join_all(loads).await.into_iter().collect::<SqlResult<()>>()?;
+
         self.cache_warmer.loading_to = self.rows.last_key().map(prefix_end);
         self.cache_warmer.pending_build = None;
         self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;

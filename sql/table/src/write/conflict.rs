@@ -41,6 +41,7 @@ impl Arbiters {
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
             BTreeSet::from_iter(positions.map(|at| table.columns[at].name.clone()))
         };
+
         let chosen = named_table.indexes.iter().filter(|index| is_named(&index.name));
         let mut key_columns =
             Vec::from_iter(chosen.map(|index| columns(named_table, &mut index.columns.iter().map(|key| key.at))));
@@ -51,6 +52,7 @@ impl Arbiters {
                 .filter(|name| is_named(name))
                 .map(|_| columns(named_table, &mut named_table.key.iter().copied())),
         );
+
         let by_name = names.is_none() || named_table.id == table.id;
         let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| {
             if by_name { is_named(name) } else { key_columns.contains(&columns(table, positions)) }
@@ -59,6 +61,7 @@ impl Arbiters {
             .indexes
             .iter()
             .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
+
         let is_chosen = |index: &catalog::descriptor::ExpressionIndex| {
             if by_name {
                 is_named(&index.name)
@@ -67,12 +70,14 @@ impl Arbiters {
             }
         };
         let on_expressions = table.expression_indexes.iter().filter(|index| index.unique && is_chosen(index));
+
         let exclusions = || table.exclusions().filter(|(index, _)| is_chosen(index));
         let deferrable =
             exclusions().filter(|(_, exclusion)| exclusion.deferral != Deferral::Never).map(|(index, _)| index.id);
         let deferrable =
             plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).chain(deferrable).min();
         let is_earlier = |id: &u32| deferrable.is_none_or(|first| *id < first);
+
         let ids = plain.map(|index| index.id).chain(on_expressions.map(|index| index.id));
         Arbiters {
             has_primary_key: table
@@ -149,11 +154,12 @@ impl ConflictSearch<'_> {
     /// Looks up and locks the ON CONFLICT keys of many rows in a few batched requests, and caches the results. Stops at
     /// the first key that another transaction has locked.
     pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
-        let mut cache = ConflictCache { locked_rows: BTreeMap::new(), spills: self.txn.spill_count() };
+        let spills = self.txn.spill_count();
         let indirect = rows.iter().filter(|(target, keys)| !self.is_primary_key_upsert(target, keys));
         let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
         let answers = self.txn.lock_rows(&probed, &self.lock_request(RowLockMode::Probe, OnLocked::Skip)).await?;
         let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
+
         let mut lookups = Vec::new();
         let mut entries = Vec::new();
         for (target, keys) in rows {
@@ -171,11 +177,13 @@ impl ConflictSearch<'_> {
                 None => lookups.extend(keys.iter().map(|key| (key.clone(), self.reservation_lock_mode()))),
             }
         }
+
         let locked = self.locking.lock_free_prefix(self.txn, &lookups, true).await?;
         let answers = lookups
             .into_iter()
             .zip(locked)
             .filter(|((_, mode), row)| *mode != RowLockMode::Probe || row.value.is_some());
+        let mut cache = ConflictCache { locked_rows: BTreeMap::new(), spills };
         cache.locked_rows.extend(entries.into_iter().chain(answers.map(|((key, _), row)| (key, row))));
         Ok(cache)
     }
@@ -197,11 +205,13 @@ impl ConflictSearch<'_> {
                 self.txn.own_change(key).unwrap_or(row.own_change),
             ))
         };
+
         let mut are_reserved = true;
         for key in keys {
-            let found = answer(key);
-            are_reserved &= found.is_some();
-            let Some((Some(value), _)) = found else { continue };
+            let cached_row = answer(key);
+            are_reserved &= cached_row.is_some();
+            let Some((Some(value), _)) = cached_row else { continue };
+
             let key = row_key(target, key, &value)?;
             let written =
                 || self.txn.own(&key).zip(self.txn.own_change(&key).filter(|change| *change != OwnChange::None));
@@ -219,24 +229,31 @@ impl ConflictSearch<'_> {
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
         let txn = self.txn;
         let is_direct = self.is_primary_key_upsert(target, keys);
-        let mut vanished = None;
+        let mut vanished_entry = None;
+
         loop {
             let probed = if is_direct { &[] } else { keys };
             let probes = txn.lock_rows(probed, &self.lock_request(RowLockMode::Probe, OnLocked::Wait)).await?;
-            if let Some((found, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
-                let key = row_key(target, found, &probe.value.clone().unwrap_or_default())?;
-                let entry = Some((found, probe.commit_ts));
-                let row =
-                    if key == *found && self.mode == RowLockMode::Probe { probe } else { self.lock_row(&key).await? };
+            if let Some((conflicting_key, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
+                let key = row_key(target, conflicting_key, &probe.value.clone().unwrap_or_default())?;
+                let entry = Some((conflicting_key, probe.commit_ts));
+                let row = if key == *conflicting_key && self.mode == RowLockMode::Probe {
+                    probe
+                } else {
+                    self.lock_row(&key).await?
+                };
                 if row.value.is_some() {
                     return self.conflicting_row(key, row).map(Some);
                 }
-                if let Some(index) = target.index_of(found).filter(|_| vanished == entry) {
+
+                // The row is gone. If the same version of its index entry is seen twice, that entry has no row.
+                if let Some(index) = target.index_of(conflicting_key).filter(|_| vanished_entry == entry) {
                     return Err(index.dangling());
                 }
-                vanished = entry;
+                vanished_entry = entry;
                 continue;
             }
+
             let place = txn.lock_place();
             let lock = RowLock { absent: true, ..self.lock_request(self.reservation_lock_mode(), OnLocked::Wait) };
             let mut rows = txn.lock_rows(keys, &lock).await?;
@@ -246,9 +263,11 @@ impl ConflictSearch<'_> {
                 }
                 return Ok(None);
             }
+
             if is_direct {
                 return self.conflicting_row(keys[0].clone(), rows.swap_remove(0)).map(Some);
             }
+            // A row has appeared since the probe. Release the keys, and probe again.
             txn.restore_locks(place).await;
         }
     }

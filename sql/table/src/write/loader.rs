@@ -66,16 +66,14 @@ impl Loader {
     /// Creates a loader that sorts keys in chunks of `chunk_bytes`, and uses about five times that much memory. With
     /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
-        let chunk = SortedRunBuilder::default();
-        let last_key = Some(Vec::new());
         Loader {
             client,
             target,
             space,
             rejects_duplicates: distinct,
             chunk_bytes,
-            chunk,
-            last_key,
+            chunk: SortedRunBuilder::default(),
+            last_key: Some(Vec::new()),
             pending_sort: None,
             first_run: None,
             spilled_runs: None,
@@ -95,6 +93,7 @@ impl Loader {
             Some(last) if **last < *key => key.clone_into(last),
             unordered => *unordered = None,
         }
+
         self.chunk.push(key, value);
         let limit = if self.last_key.is_some() { self.part_bytes() } else { self.chunk_bytes };
         if self.chunk.bytes() >= SMALL_BYTES {
@@ -116,24 +115,28 @@ impl Loader {
         if self.last_key.is_some() {
             return self.start_load(chunk, PARTS_IN_FLIGHT).await;
         }
+
         let previous = self.wait_for_sort().await?;
         self.pending_sort = Some(self.client.sort_in_background(chunk));
         if self.first_run.is_none() && self.spilled_runs.is_none() {
             self.first_run = previous;
             return Ok(());
         }
+
         let runs = match &mut self.spilled_runs {
             Some(runs) => runs,
             none => none.insert(Runs::new(&self.space)?),
         };
-        self.first_run
-            .take()
-            .into_iter()
-            .chain(previous)
-            .try_for_each(|run| runs.add(run, self.chunk_bytes / PIECES))?;
+        for run in self.first_run.take().into_iter().chain(previous) {
+            runs.add(run, self.chunk_bytes / PIECES)?;
+        }
+
         // Each sorted run adds to the memory that the final merge needs. Once that reaches `chunk_bytes`, merge and
         // ingest the runs collected so far. This also limits the size of the temporary file.
-        if runs.merge_bytes >= self.chunk_bytes { self.load_runs(Vec::new()).await } else { Ok(()) }
+        if runs.merge_bytes >= self.chunk_bytes {
+            self.load_runs(Vec::new()).await?;
+        }
+        Ok(())
     }
 
     /// Loads the remaining keys, and waits for all loads. Fails as [`Loader::advance`] does.
@@ -159,10 +162,14 @@ impl Loader {
     async fn load_runs(&mut self, mut runs: Vec<SortedRun>) -> SqlResult<()> {
         // The earlier keys may lie between these.
         self.wait_for_loads(0).await?;
+
         let target = Arc::clone(&self.target);
         let refusal = |error| to_sql_error(&target, error);
         if let Some(mut file) = self.spilled_runs.take() {
-            runs.into_iter().try_for_each(|run| file.add(run, self.chunk_bytes / PIECES))?;
+            for run in runs {
+                file.add(run, self.chunk_bytes / PIECES)?;
+            }
+
             let mut merge = file.merge();
             while let Some(chunk) = merge.next(self.chunk_bytes, refusal)? {
                 // Such a chunk is as large as two parts.
@@ -170,6 +177,7 @@ impl Loader {
             }
             return Ok(());
         }
+
         while runs.iter().any(|run| run.first_key().is_some()) {
             let part = SortedRunBuilder::merge_from(&mut runs, self.part_bytes()).map_err(refusal)?;
             self.start_load(part, PARTS_IN_FLIGHT).await?;
@@ -258,22 +266,26 @@ impl RunMerger {
         if self.unread_segments.is_empty() {
             return Ok(None);
         }
+
         let mut rows = std::mem::take(&mut self.buffered_rows);
         while let Some(piece) = self.unread_segments.pop() {
             let mut packed = Vec::new();
             self.file.read(piece.extent, &mut packed)?;
-            SortedRun::parse(packed.into())
-                .map_err(SqlError::internal)?
-                .rows()
-                .for_each(|(key, value)| rows.push(key, value));
+            let run = SortedRun::parse(packed.into()).map_err(SqlError::internal)?;
+            for (key, value) in run.rows() {
+                rows.push(key, value);
+            }
             if rows.bytes() >= chunk_bytes {
                 break;
             }
         }
+
         let mut chunk = SortedRunBuilder::default();
         for (key, value) in rows.sort().map_err(refusal)?.rows() {
-            let is_held = self.unread_segments.last().is_some_and(|next| *key >= *next.first_key);
-            if is_held { &mut self.buffered_rows } else { &mut chunk }.push(key, value);
+            // An unread segment may still have a smaller key.
+            let must_wait = self.unread_segments.last().is_some_and(|next| *key >= *next.first_key);
+            let destination = if must_wait { &mut self.buffered_rows } else { &mut chunk };
+            destination.push(key, value);
         }
         Ok(Some(chunk))
     }
@@ -294,14 +306,17 @@ mod tests {
         let mut file = Runs::new(&SpillSpace::in_memory(0))?;
         for run in runs {
             let mut rows = SortedRunBuilder::default();
-            run.iter().for_each(|key| rows.push(&key.to_be_bytes(), &key.to_le_bytes()));
+            for key in run {
+                rows.push(&key.to_be_bytes(), &key.to_le_bytes());
+            }
             file.add(rows.sort()?, piece_bytes)?;
         }
-        let most_held = file.merge_bytes;
+
+        let max_buffered_bytes = file.merge_bytes;
         let mut merge = file.merge();
         let mut keys = Vec::new();
         while let Some(chunk) = merge.next(chunk_bytes, SqlError::from)? {
-            assert!(merge.buffered_rows.bytes() <= most_held);
+            assert!(merge.buffered_rows.bytes() <= max_buffered_bytes);
             keys.extend(chunk.sort()?.rows().map(|(_, value)| u16::from_le_bytes(value.try_into().unwrap())));
         }
         Ok(keys)

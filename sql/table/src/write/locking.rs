@@ -142,13 +142,17 @@ impl RowLocking {
                 let positions = || (0..requests.len()).filter(move |at| requests[*at].1 == mode);
                 let keys = Vec::from_iter(positions().map(|at| requests[at].0.clone()));
                 let locked = txn.lock_rows(&keys, &RowLock { absent, ..self.request(mode, OnLocked::Skip) }).await?;
-                positions().zip(locked).for_each(|(at, row)| rows[at] = row);
+                for (at, row) in positions().zip(locked) {
+                    rows[at] = row;
+                }
             }
+
             let free = rows.iter().take_while(|row| !row.skipped).count();
             if rows[free..].iter().all(|row| row.skipped) {
                 rows.truncate(free);
                 return Ok(rows);
             }
+
             txn.restore_locks(place).await;
             requests = &requests[..free];
         }
@@ -163,12 +167,14 @@ impl RowLocking {
         {
             return Ok(None);
         }
+
         let place = txn.lock_place();
         let lock = self.request(mode, OnLocked::Skip);
         let row = txn.lock_rows(std::slice::from_ref(key), &lock).await?.pop().unwrap_or_default();
         if matches!(known_version(txn.read_ts_taken().unwrap_or(Timestamp::MAX), &row), Some(RowVersion::Unchanged)) {
             return Ok(row.value);
         }
+
         txn.restore_locks(place).await;
         Ok(None)
     }
@@ -188,6 +194,7 @@ impl RowLocking {
         if let Some(version) = known_version(txn.read_ts().await?, &row) {
             return Ok(version);
         }
+
         if lock.mode == RowLockMode::KeyShare && row.fate == RowStatus::Same {
             ignore_non_key_updates(txn, table, std::slice::from_ref(key), std::slice::from_mut(&mut row)).await?;
             if row.commit_ts == Timestamp::ZERO {
@@ -210,13 +217,14 @@ impl RowLocking {
         if self.isolation.keeps_snapshot() {
             return Err(concurrent_change());
         }
+
         let (key, row) = txn.follow_row(key.clone(), row, lock).await.map_err(|error| lock_error(table, error))?;
-        Ok(match row.value {
-            _ if row.fate == RowStatus::Untraceable => return Err(moved_away()),
-            _ if row.own_change != OwnChange::None => RowVersion::SelfModified(row.own_change),
-            Some(value) if !row.skipped => RowVersion::Updated(key, value),
-            _ => RowVersion::Absent,
-        })
+        match row.value {
+            _ if row.fate == RowStatus::Untraceable => Err(moved_away()),
+            _ if row.own_change != OwnChange::None => Ok(RowVersion::SelfModified(row.own_change)),
+            Some(value) if !row.skipped => Ok(RowVersion::Updated(key, value)),
+            _ => Ok(RowVersion::Absent),
+        }
     }
 
     /// Locks rows and returns their latest versions. If `absent` is true, also locks keys that have no row.
@@ -243,10 +251,11 @@ impl RowLocking {
             Err(kv::Error::RowLocked { key, .. }) => return Ok(Err(key)),
             other => other?,
         };
-        Ok(match rows.iter().position(|row| self.is_changed(txn, row)) {
-            Some(at) => Err(keys[at].clone()),
-            None => Ok(rows),
-        })
+
+        match rows.iter().position(|row| self.is_changed(txn, row)) {
+            Some(at) => Ok(Err(keys[at].clone())),
+            None => Ok(Ok(rows)),
+        }
     }
 
     /// Locks rows for a locking clause such as FOR UPDATE, and returns their latest versions.
@@ -339,10 +348,10 @@ async fn ignore_non_key_updates(
     for (key, row) in keys.iter().zip(rows) {
         if row.commit_ts > txn.first_snapshot()
             && let Some(newest) = &row.value
-            && let Some(seen) = txn.get(key).await?
-            && !unique_values_differ(table, &codec.decode(key, &seen)?, &codec.decode(key, newest)?)
+            && let Some(snapshot_value) = txn.get(key).await?
+            && !unique_values_differ(table, &codec.decode(key, &snapshot_value)?, &codec.decode(key, newest)?)
         {
-            *row = LockedRow { value: Some(seen), ..LockedRow::default() };
+            *row = LockedRow { value: Some(snapshot_value), ..LockedRow::default() };
         }
     }
     Ok(())

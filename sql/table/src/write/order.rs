@@ -63,6 +63,7 @@ enum VisitState {
 pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
     let freed = updates.iter().enumerate().flat_map(|(at, update)| update.freed.iter().map(move |key| (&key[..], at)));
     let mut holders = BTreeMap::from_iter(freed);
+
     let mut states = vec![VisitState::Unvisited; updates.len()];
     let mut steps = Vec::with_capacity(updates.len());
     let mut stack = Vec::from_iter((0..updates.len()).rev());
@@ -72,6 +73,7 @@ pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
             VisitState::Unvisited => states[at] = VisitState::Waiting,
             VisitState::Waiting | VisitState::Deleted => {}
         }
+
         let (row, state, step) = match blocking_row(at, updates, &holders)? {
             Some(holder) if states[holder] == VisitState::Waiting => {
                 stack.push(at);
@@ -84,9 +86,12 @@ pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
             None if states[at] == VisitState::Deleted => (at, VisitState::Done, Step::Insert(at)),
             None => (at, VisitState::Done, Step::Update(at)),
         };
+
         states[row] = state;
         steps.push(step);
-        updates[row].freed.iter().for_each(|key| _ = holders.remove(&key[..]));
+        for key in &updates[row].freed {
+            holders.remove(&key[..]);
+        }
     }
     Ok(steps)
 }
@@ -98,6 +103,7 @@ fn blocking_row(at: usize, updates: &[&KeyChanges], holders: &BTreeMap<&[u8], us
     if let Some(holder) = duplicates.find(|holder| *holder != at) {
         return Ok(Some(holder));
     }
+
     for change in &updates[at].exclusions {
         let (Some(new), target) = (&change.new, Target::of(&change.table)) else { continue };
         let index = &target.indexes[change.index];

@@ -80,6 +80,7 @@ impl PendingKeys {
         if self.is_empty() {
             return Ok(());
         }
+
         let PendingKeys { new_keys: new, lock_only_keys: locks, parent_keys, txn_before_writes: before, .. } =
             std::mem::replace(self, PendingKeys::new(self.is_read));
         let keys = || Vec::from_iter(new.iter().map(|(key, _)| key.clone()));
@@ -92,7 +93,10 @@ impl PendingKeys {
                 Box::pin(lock_and_find_duplicate(target, txn, locking, keys(), locks, &parent_keys)).await?
             }
         };
-        duplicate.map_or(Ok(()), |at| Err(duplicate_error(target, txn, &new[at])))
+        match duplicate {
+            Some(at) => Err(duplicate_error(target, txn, &new[at])),
+            None => Ok(()),
+        }
     }
 }
 
@@ -106,11 +110,12 @@ pub(super) async fn lock_and_find_duplicate(
     others: Vec<Bytes>,
     parent_keys: &[Bytes],
 ) -> SqlResult<Option<usize>> {
-    let new = keys.len();
+    let new_count = keys.len();
     keys.extend(others);
     let lock = RowLock { absent: true, ..locking.request(RowLockMode::KeyWrite, OnLocked::Wait) };
     let rows = txn.lock_written(&keys, &lock, parent_keys).await?;
-    for (at, (key, row)) in keys[..new].iter().zip(&rows).enumerate() {
+
+    for (at, (key, row)) in keys[..new_count].iter().zip(&rows).enumerate() {
         let Some(value) = &row.value else { continue };
         check_duplicate(txn, key, row)?;
         if let Some(index) = target.index_of(key) {
@@ -118,8 +123,9 @@ pub(super) async fn lock_and_find_duplicate(
         }
         return Ok(Some(at));
     }
+
     if locking.isolation.keeps_snapshot() {
-        txn.prepare_insert(&keys[..new], &rows[..new]).await?;
+        txn.prepare_insert(&keys[..new_count], &rows[..new_count]).await?;
     }
     Ok(None)
 }

@@ -140,6 +140,7 @@ impl ChangeRecorder {
         } else if Arc::ptr_eq(&state.catalog, catalog) {
             return;
         }
+
         let mut changed = changes.map(changed_ids).unwrap_or_default();
         if !Arc::ptr_eq(&state.initial_catalog, catalog) {
             changed.extend(state.initial_catalog.publication_changes(catalog));
@@ -147,6 +148,7 @@ impl ChangeRecorder {
             let members = state.initial_catalog.of_kind(ObjectKind::PublishedTable);
             changed.extend(members.filter(|member| catalog.object(member.id) != Some(member)).map(|member| member.id));
         }
+
         state.catalog = Arc::clone(catalog);
         state.changed_definitions = changed;
         state.is_noted = false;
@@ -161,6 +163,7 @@ impl ChangeRecorder {
         if Arc::ptr_eq(&state.initial_catalog, committed) || state.next_sequence == FIRST_SEQUENCE {
             return Ok(());
         }
+
         let initial = Arc::clone(&state.initial_catalog);
         let changes = initial.publication_changes(committed);
         let is_moved =
@@ -168,14 +171,19 @@ impl ChangeRecorder {
         if !changes.is_empty() && state.destinations.iter().any(|(id, place)| place.is_some() && is_moved(id)) {
             return Err(SqlError::serialization("A publication and the schema of a published table have changed."));
         }
+
         for note in definition_notes(&initial, &changes) {
             state.write_note(txn, BEFORE_ALL, note)?;
         }
+
         let with_histories = state.destinations.iter().filter(|(_, place)| **place == Some(ChangeDestination::History));
         let tables = with_histories.filter_map(|(id, _)| committed.by_id(*id));
         let unpublished =
             Vec::from_iter(tables.filter(|table| !committed.publishes(table.id)).map(|table| table.storage_id));
-        if unpublished.is_empty() { Ok(()) } else { state.write_note(txn, BEFORE_ALL, Note::Unpublished(unpublished)) }
+        if !unpublished.is_empty() {
+            state.write_note(txn, BEFORE_ALL, Note::Unpublished(unpublished))?;
+        }
+        Ok(())
     }
 
     /// Returns what the notes so far say about the catalog, for a savepoint.
@@ -285,6 +293,7 @@ fn definition_notes(catalog: &CatalogSnapshot, ids: &[u32]) -> Vec<Note> {
     let is_short = |id: &u32| {
         catalog.object(*id).is_none_or(|object| object.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
     };
+
     let note = |ids: &[u32]| {
         Note::Definitions(Definitions {
             dropped: ids.iter().copied().filter(|id| !catalog.has(*id)).collect(),
@@ -327,13 +336,15 @@ impl State {
         if self.changed_definitions.is_empty() && self.noted_catalog.0.is_none() {
             return Ok(());
         }
+
         let catalog = Arc::clone(&self.catalog);
-        let (before, noted) = self.noted_catalog.0.clone().unwrap_or_default();
+        let (before, noted_ids) = self.noted_catalog.0.clone().unwrap_or_default();
         let entry = |catalog: &CatalogSnapshot, id: u32| {
             (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
         };
-        let ids = BTreeSet::from_iter(noted.iter().chain(&self.changed_definitions).copied());
-        let is_stale = |id: &u32| !noted.contains(id) || entry(&before, *id) != entry(&catalog, *id);
+        let ids = BTreeSet::from_iter(noted_ids.iter().chain(&self.changed_definitions).copied());
+        let is_stale = |id: &u32| !noted_ids.contains(id) || entry(&before, *id) != entry(&catalog, *id);
+
         for note in definition_notes(&catalog, &Vec::from_iter(ids.iter().copied().filter(is_stale))) {
             let sequence = self.take_sequence();
             self.write_note(txn, sequence, note)?;
@@ -351,6 +362,7 @@ pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
         [_] => vec![Step::Update(0)],
         _ => applicable_steps(&Vec::from_iter(updates.iter().map(|(_, update)| &update.keys)))?,
     };
+
     for step in steps {
         let (Step::Update(at) | Step::Delete(at) | Step::Insert(at)) = step;
         let (txn, update) = &updates[at];

@@ -32,10 +32,13 @@ impl RowIds {
             if let Some(id) = self.take() {
                 return Ok(id);
             }
+
             let mut count = self.refill.lock().await;
+            // Another task may have refilled the range during the wait for the lock.
             if let Some(id) = self.take() {
                 return Ok(id);
             }
+
             let first = self.pd.alloc_ids(*count).await? as i64;
             *self.reserved_ids.lock() = first..first + i64::from(*count);
             *count = ROW_ID_BLOCK.1.min(*count * 4);

@@ -90,6 +90,7 @@ impl<'a> RowWriter<'a> {
         let target = self.target;
         let key = target.codec.key(row)?;
         let value = self.encode_value(row)?;
+
         // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
@@ -99,6 +100,7 @@ impl<'a> RowWriter<'a> {
         if let Some((recorder, value)) = recorded {
             recorder.record(key.clone(), None, Some(value))?;
         }
+
         for index in target.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
             for entry in index.entries(row, &key, self.evaluator)? {
                 if entry.unique && !reserved.contains(&entry.key) {
@@ -120,6 +122,7 @@ impl<'a> RowWriter<'a> {
         if let Some(recorder) = self.recorder() {
             recorder.record(key.clone(), Some(self.target.codec.value(row)?), None)?;
         }
+
         for index in &self.target.indexes {
             for entry in self.entries(index, row, key)? {
                 self.delete_entry(index, entry)?;
@@ -135,6 +138,7 @@ impl<'a> RowWriter<'a> {
         let Change { old_key, old, row } = change;
         let key = target.codec.key(row)?;
         let value = self.encode_value(row)?;
+
         let mut new =
             NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed_keys: Vec::new(), update: None };
         if target.is_recorded(self.txn) {
@@ -147,6 +151,7 @@ impl<'a> RowWriter<'a> {
                 keys: self.exclusion_changes(change)?,
             }));
         }
+
         if key == *old_key {
             self.txn.put(key, value)?;
         } else {
@@ -154,10 +159,12 @@ impl<'a> RowWriter<'a> {
             new.freed_keys.push(old_key.clone());
             new.value = Some(value);
         }
+
         for (at, index) in target.indexes.iter().enumerate() {
             if new.value.is_none() && !index.is_affected(old, row) {
                 continue;
             }
+
             let before = self.entries(index, old, old_key)?;
             let mut old_entries = BTreeMap::from_iter(before.into_iter().map(|entry| (entry.key.clone(), entry)));
             for entry in self.entries(index, row, &new.key)? {
@@ -167,11 +174,14 @@ impl<'a> RowWriter<'a> {
                     new.entries.push((at, entry));
                 }
             }
+
             if self.plant.has(Planted::KeepOldEntry) {
                 continue;
             }
             for entry in old_entries.into_values() {
-                new.freed_keys.extend(entry.unique.then(|| entry.key.clone()));
+                if entry.unique {
+                    new.freed_keys.push(entry.key.clone());
+                }
                 self.delete_entry(index, entry)?;
             }
         }
@@ -183,15 +193,17 @@ impl<'a> RowWriter<'a> {
     /// If the table is published, returns the update. The caller must pass those of a batch to
     /// [`record_updates`](super::recorder::record_updates).
     pub fn finish_update(&mut self, mut new: NewVersion, row: &[Datum]) -> SqlResult<Option<RowUpdate>> {
-        let update = new.update.take().map(|mut update| {
+        let mut update = new.update.take().map(|update| *update);
+        if let Some(update) = &mut update {
             update.keys.freed.append(&mut new.freed_keys);
             update.keys.taken.extend(new.unique_keys().cloned());
-            *update
-        });
+        }
+
         if let Some(value) = new.value {
             self.pending.add_new(self.txn, &new.key, &new.key);
             self.put_unique(&new.key, value, row)?;
         }
+
         for (at, entry) in new.entries {
             if entry.unique {
                 self.pending.add_new(self.txn, &entry.key, &new.key);
@@ -271,9 +283,11 @@ pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usi
         Open,
         Done,
     }
+
     let referenced = updates.iter().enumerate().filter(|(_, (target, _))| !target.table.family.referrers.is_empty());
     let holders =
         BTreeMap::from_iter(referenced.flat_map(|(at, (_, new))| new.freed_keys.iter().map(move |key| (key, at))));
+
     let mut visits = vec![Visit::New; updates.len()];
     let mut order = Vec::with_capacity(updates.len());
     let mut stack = Vec::from_iter((0..updates.len()).rev());
@@ -281,6 +295,7 @@ pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usi
         if visits[at] == Visit::Done {
             continue;
         }
+
         let (target, new) = updates[at];
         let mut earlier = new.unique_keys().filter_map(|key| Some((key, *holders.get(key)?)));
         match earlier.find(|(_, holder)| *holder != at && visits[*holder] != Visit::Done) {

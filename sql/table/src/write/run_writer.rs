@@ -150,13 +150,18 @@ impl RunWriter {
         if is_declined || target.table.has_deferrable_index() || !target.indexes.iter().all(is_plain) {
             return None;
         }
+
         tracing::trace!(write_path = "sorted writes");
         let entries = target.indexes.iter().flat_map(|index| [index.descriptor.unique, false]);
         let may_repeat = [target.table.primary_key.is_some()].into_iter().chain(entries);
         let sorters =
             Vec::from_iter(may_repeat.map(|has_tagged_keys| KeySorter { has_tagged_keys, ..KeySorter::default() }));
+
         let mut indexed_columns = vec![false; target.table.columns.len()];
-        target.indexes.iter().flat_map(IndexCodec::input_columns).for_each(|at| indexed_columns[at] = true);
+        for at in target.indexes.iter().flat_map(IndexCodec::input_columns) {
+            indexed_columns[at] = true;
+        }
+
         Some(RunWriter {
             sorter_bytes: SORT_BYTES / sorters.len(),
             sorters,
@@ -186,6 +191,7 @@ impl RunWriter {
         let key = self.target.codec.key(row)?;
         let value = self.encode_value(row)?;
         let write = SortedWrite { kind: MutationKind::Insert, tag: row_number, value: &value };
+
         // The first row can become the transaction's primary lock.
         if !std::mem::replace(&mut self.has_rows, true) || value.len() > MAX_ROW_BYTES {
             Box::pin(self.finish_part()).await?;
@@ -193,13 +199,18 @@ impl RunWriter {
         } else {
             self.sorters[0].push(&key, write);
         }
+
         for (index, sorters) in self.target.indexes.iter().zip(self.sorters[1..].chunks_mut(2)) {
             index.for_each_entry(row, &key, evaluator, &mut self.scratch, |key, value, is_unique| {
                 let kind = if is_unique { MutationKind::Insert } else { MutationKind::Put };
                 sorters[0].push(key, SortedWrite { kind, tag: row_number, value });
             })?;
         }
-        if self.is_full() { Box::pin(self.flush(false)).await } else { Ok(()) }
+
+        if self.is_full() {
+            Box::pin(self.flush(false)).await?;
+        }
+        Ok(())
     }
 
     /// Returns the stored value of a new row version.
@@ -245,8 +256,11 @@ impl RunWriter {
                     sorters[0].push(key, SortedWrite { kind: MutationKind::Put, tag: 0, value });
                 }
             })?;
+
             let delete = SortedWrite { kind: MutationKind::Delete, tag: 0, value: &[] };
-            old_entries.keys().for_each(|key| sorters[1].push(key, delete));
+            for key in old_entries.keys() {
+                sorters[1].push(key, delete);
+            }
         }
         Ok(())
     }
@@ -291,18 +305,24 @@ impl RunWriter {
             if !is_last && sorter.chunk.bytes() < limit && !(at == 0 && are_rows_ordered) {
                 continue;
             }
+
             let run = std::mem::take(&mut sorter.chunk).sort()?;
             let has_tagged_keys = sorter.has_tagged_keys;
             if !sorter.is_unordered || (is_last && sorter.spilled_runs.is_none()) {
                 self.send(run, has_tagged_keys).await?;
                 continue;
             }
-            let mut runs = sorter.spilled_runs.take().map_or_else(|| Runs::new(&self.space), Ok)?;
+
+            let mut runs = match sorter.spilled_runs.take() {
+                Some(runs) => runs,
+                None => Runs::new(&self.space)?,
+            };
             runs.add(run, limit / PIECES)?;
             if !is_last && runs.merge_bytes < limit {
                 sorter.spilled_runs = Some(runs);
                 continue;
             }
+
             let mut merge = runs.merge();
             while let Some(chunk) = merge.next(limit, SqlError::from)? {
                 self.send(chunk.sort()?, has_tagged_keys).await?;
@@ -317,12 +337,14 @@ impl RunWriter {
             return Ok(());
         }
         self.finish_part().await?;
+
         // Unique keys conflict like rows. Other entries are protected by their rows, as with `Txn::put_covered`.
         let (run, seen_ts) = if has_tagged_keys {
             (self.without_tags(&run)?, self.txn.read_ts().await?)
         } else {
             (run, self.txn.client().timestamp().await?)
         };
+
         if !self.txn.has_spilled() && self.sorters.iter().map(|sorter| sorter.key_count).sum::<usize>() < self.min_keys
         {
             return self.write_all_with_locks(&run).await;
@@ -391,6 +413,7 @@ impl RunWriter {
                 MutationKind::Put | MutationKind::Lock => self.txn.put_covered(key, value),
             }?;
         }
+
         if !(new_keys.is_empty() && freed_keys.is_empty())
             && let Some(at) =
                 lock_and_find_duplicate(&self.target, &self.txn, &self.locking, new_keys.clone(), freed_keys, &[])

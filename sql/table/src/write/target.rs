@@ -78,6 +78,7 @@ impl Target {
         let (checks, partition) = compile_checks(&table);
         let not_valid_not_nulls = table.not_valid_not_nulls();
         let virtual_not_null = crate::virtual_columns::not_null_checks(&table);
+
         Target {
             codec: TableCodec::new(&table),
             indexes,
@@ -165,6 +166,7 @@ impl Target {
         let rejects_null = move |at: usize| !self.table.columns[at].nullable || self.not_valid_not_nulls.contains(&at);
         let nulls =
             columns.filter(move |(at, (column, value))| value.is_null() && !column.is_virtual && rejects_null(*at));
+
         let computed = self
             .virtual_not_null
             .iter()
@@ -270,6 +272,7 @@ fn compile_checks(table: &Table) -> (Vec<Check>, Option<Check>) {
     if table.checks.is_empty() && table.family.partition.is_none() {
         return (Vec::new(), None);
     }
+
     Arc::unwrap_or_clone(COMPILED.get(table, || {
         let bound = table.family.partition.as_ref().map(|member| CheckDescriptor::unnamed(member.constraint.clone()));
         (

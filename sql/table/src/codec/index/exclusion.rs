@@ -133,6 +133,7 @@ impl ComparedKey {
             (_, Some(operator)) => Comparison::Other { operator, is_adjacency: name == "-|-" },
             (_, None) => return Err(SqlError::internal(format!("the exclusion operator {name} is unknown"))),
         };
+
         // Under a deterministic collation, texts are equal only if their bytes are.
         let collator = key.collator().filter(|collator| !collator.is_deterministic());
         if collator.is_some() && !column_type.has_collated_keys() {
@@ -140,6 +141,7 @@ impl ComparedKey {
                 format!("an exclusion constraint on type {} with a nondeterministic collation", column_type.sql_name());
             return Err(SqlError::unsupported(description));
         }
+
         Ok(ComparedKey {
             comparison,
             column_type,
@@ -175,9 +177,11 @@ impl ExclusionOperators {
         let keys =
             exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key, !index.nulls_distinct));
         let keys = keys.collect::<SqlResult<Vec<_>>>()?;
+
         let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
         let outer = with_extents.next();
         let inner = with_extents.next();
+
         let period = exclusion.key.and_then(|_| table.key_columns(index).pop());
         let empty_period_error = period.map(|at| {
             let column = &table.columns[at].name;
@@ -185,14 +189,13 @@ impl ExclusionOperators {
             let message = format!("empty WITHOUT OVERLAPS value found in column \"{column}\" in relation \"{table}\"");
             SqlError::new(SqlState::CHECK_VIOLATION, message)
         });
-        let deferral = exclusion.deferral;
-        let nulls_distinct = index.nulls_distinct;
+
         Ok(ExclusionOperators {
             keys,
             outer_position: outer,
             inner_position: inner,
-            deferral,
-            nulls_distinct,
+            deferral: exclusion.deferral,
+            nulls_distinct: index.nulls_distinct,
             empty_period_error,
         })
     }
@@ -209,6 +212,7 @@ impl ExclusionOperators {
         if self.nulls_distinct && values.iter().any(Datum::is_null) {
             return Ok(None);
         }
+
         let group =
             digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
         let extents_at = |at: Option<usize>| at.map(|at| self.keys[at].extents(&values[at])).transpose();
@@ -344,12 +348,14 @@ impl IndexCodec {
             let prefix = self.prefix_of(key.values.clone())?;
             return Ok(vec![KeyRange::new(prefix.clone(), prefix_end(&prefix))]);
         }
+
         let start = |term: &[u8]| self.form.key_of(&exclusion_entry(key, term));
         let end = |term: &[u8]| start(term).map(|prefix| prefix_end(&prefix));
         if comparisons.outer_position.is_some() {
             let runs = key.overlapping_term_ranges().into_iter();
             return runs.map(|[first, last]| Ok(KeyRange::new(start(&first)?, end(&last)?))).collect();
         }
+
         Ok(match comparisons.unequal_digest(key) {
             Some(digest) => vec![
                 KeyRange::new(start(&[])?, start(&digest)?),
@@ -406,12 +412,14 @@ impl GuardKeys {
                     }
                 }
             }
+
             guards.add_extent_locks(root, outer);
             for (ordinal, inner) in inner_by_ordinal {
                 guards.add_shared_path_locks(root, ordinal);
                 guards.add_extent_locks(&node_guard_key(root, 0, ordinal), inner);
             }
         }
+
         for keys in [&mut guards.exclusive, &mut guards.shared] {
             keys.sort_unstable();
             keys.dedup();
@@ -427,6 +435,7 @@ impl GuardKeys {
             if extent != extents::ALL {
                 self.add_shared_path_locks(root, extent[0]);
             }
+
             let mut start = u128::from(extent[0]);
             let end = u128::from(extent[1]) + 1;
             while start < end {

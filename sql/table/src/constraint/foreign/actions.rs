@@ -73,6 +73,7 @@ impl ReferentialAction<'_> {
         let base =
             parent_column.map(|column| column.column_type.pg_type.below_domains()).filter(|base| !base.is_array());
         let definition = base.and_then(|base| catalog.object(pg::oids::definer_of_type(base.oid())?));
+
         let (schema, name) = match definition.filter(|definition| definition.extension.is_some()) {
             Some(definition) => (quoted(&definition.schema), quoted(&definition.name)),
             None if base == Some(catalog::types::PgType::Bpchar) => (quoted("pg_catalog"), quoted("bpchar")),
@@ -91,6 +92,7 @@ impl ReferentialAction<'_> {
             |value: &str| Vec::from_iter(key.set_by(on_delete).iter().map(|at| format!("{} = {value}", name(at))));
         let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
         let table = format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name));
+
         let collated = |(test, at): (String, &usize)| {
             let parent = catalog.by_id(key.parent).filter(|parent| nondeterministic_collator(parent, *at).is_some());
             let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
@@ -101,6 +103,7 @@ impl ReferentialAction<'_> {
         };
         let tests = (0..key.columns.len()).map(|position| self.comparison(catalog, position));
         let children = Vec::from_iter(tests.zip(&key.referenced).map(collated)).join(" AND ");
+
         let assignments = match action {
             _ if self.deletes() => return format!("DELETE FROM {table} WHERE {children}"),
             Action::Cascade => Vec::from_iter(
@@ -131,8 +134,9 @@ impl ConstraintEnforcer<'_> {
         let key_action = ReferentialAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
-        catalog
-            .check_replica_identity(child, if key_action.deletes() { Operation::Delete } else { Operation::Update })?;
+        let operation = if key_action.deletes() { Operation::Delete } else { Operation::Update };
+        catalog.check_replica_identity(child, operation)?;
+
         // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
         // update, which may move rows between partitions, and if that table's rules or statement triggers must fire.
         let is_on_root =
@@ -140,6 +144,7 @@ impl ConstraintEnforcer<'_> {
         if !is_on_root && !self.needs_statement(key_action)? {
             return self.change_children(queue, key_action, &events, settings).await;
         }
+
         if !is_on_root {
             self.queue_statements(queue, key_action, &[(child, key)], &events).await?;
         } else {
@@ -150,15 +155,11 @@ impl ConstraintEnforcer<'_> {
                 Vec::from_iter(leaves.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key))));
             copies.retain(|(table, key)| catalog.declared_key(table, key).1.id == declared.id);
             if copies.iter().all(|(_, copy)| copy.id >= key.id) {
-                self.queue_statements(
-                    queue,
-                    ReferentialAction { child: root, key: declared, ..key_action },
-                    &copies,
-                    &events,
-                )
-                .await?;
+                let root_action = ReferentialAction { child: root, key: declared, ..key_action };
+                self.queue_statements(queue, root_action, &copies, &events).await?;
             }
         }
+
         if key_action.action == Action::SetDefault {
             // After SET DEFAULT the rows may still reference the removed key, so check again. This check is part of the
             // action and is never deferred.
@@ -177,12 +178,13 @@ impl ConstraintEnforcer<'_> {
         let shared = catalog.shared();
         let partitioned = catalog.upwards(table.id).skip(1);
         let fires = |trigger: &Arc<Trigger>, state: u8| trigger.has(Trigger::DELETE) && state != b'D';
-        let own = shared.triggers(pg::oids::oid_of(table.id));
+        let own_triggers = shared.triggers(pg::oids::oid_of(table.id));
         let mut inherited = partitioned.flat_map(|above| shared.triggers(pg::oids::oid_of(above.id)));
+
         // A trigger that cannot be read makes the action's statement fail.
         let key = |table: &Table| pg::catalog::Key::Relation(pg::catalog::PG_TRIGGER, pg::oids::oid_of(table.id));
         catalog.upwards(table.id).any(|holder| shared.check_definitions(key(holder)).is_err())
-            || own.iter().any(|trigger| fires(trigger, trigger.enabled))
+            || own_triggers.iter().any(|trigger| fires(trigger, trigger.enabled))
             || inherited.any(|trigger| trigger.has(Trigger::ROW) && fires(&trigger, trigger.enabled_in_partitions))
     }
 
@@ -190,14 +192,16 @@ impl ConstraintEnforcer<'_> {
     /// user-defined functions are involved.
     fn needs_statement(&self, action: ReferentialAction<'_>) -> SqlResult<bool> {
         let child = action.child;
-        Ok(match action.deletes() {
-            _ if self.state.catalog.has_rules(child.id) => true,
-            true => {
-                (!child.expression_indexes.is_empty() && child.family.callable.has_session_expression())
-                    || self.fires_on_delete(child)
-            }
-            false => action.action == Action::SetDefault || self.state.catalog.computes_rows(child.id),
-        })
+        if self.state.catalog.has_rules(child.id) {
+            return Ok(true);
+        }
+
+        if action.deletes() {
+            let has_session_expression =
+                !child.expression_indexes.is_empty() && child.family.callable.has_session_expression();
+            return Ok(has_session_expression || self.fires_on_delete(child));
+        }
+        Ok(action.action == Action::SetDefault || self.state.catalog.computes_rows(child.id))
     }
 
     /// Queues the action's SQL statement for each removed key. `holders` are the tables that store its rows, each with
@@ -217,6 +221,7 @@ impl ConstraintEnforcer<'_> {
                 while children.next_locked(&self.state.locking, action.lock_mode()).await?.is_some() {}
             }
         }
+
         let parent = self.parent(action.key)?;
         let text = Arc::<str>::from(action.to_sql(&self.state.catalog));
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
@@ -245,15 +250,18 @@ impl ConstraintEnforcer<'_> {
         let mut children = self.scan_children_of_removed(child, key, events)?;
         let target = Arc::clone(&children.target);
         let txn = children.view.reading_newest();
+
         let conflict_check = if self.reader.is_unpublished(child.storage_id) {
             ConflictCheck::Read
         } else {
             ConflictCheck::Locked(&self.state.locking)
         };
+
         if !child.family.referrers.is_empty() {
             txn.guard_spills();
         }
         let options = WriteOptions { conflict_check, settings, plant: self.state.plant };
+
         let new_keys = self.new_keys(action, events)?;
         let mut row_count = if txn.has_spilled() { events.len() } else { 0 };
         loop {
@@ -265,16 +273,21 @@ impl ConstraintEnforcer<'_> {
             {
                 return Box::pin(self.delete_with_runs(queue, children, writer, options)).await;
             }
+
             let Some(mut changes) = children.next_locked(&self.state.locking, action.lock_mode()).await? else {
                 return Ok(());
             };
             row_count += changes.len();
+
             if action.deletes() {
                 target.delete(&txn, &changes, options).await?;
                 self.queue_deletes(queue, child, &changes)?;
                 continue;
             }
-            changes.iter_mut().try_for_each(|change| self.assign_key_columns(action, change, &new_keys, settings))?;
+
+            for change in &mut changes {
+                self.assign_key_columns(action, change, &new_keys, settings)?;
+            }
             for at in target.update(&txn, &changes, options).await? {
                 self.queue_row(queue, child, RowChange::Update(&changes[at].old, &changes[at].row))?;
             }
@@ -301,7 +314,6 @@ impl ConstraintEnforcer<'_> {
         loop {
             let mut changes = Vec::new();
             let mut bytes = 0;
-            let mut batch = RowBatch::default();
             while bytes < DELETE_BATCH_BYTES
                 && let Some(more) = children.next().await?
             {
@@ -315,12 +327,18 @@ impl ConstraintEnforcer<'_> {
             if changes.is_empty() {
                 return writer.finish().await;
             }
-            changes.iter().enumerate().for_each(|(at, change)| _ = batch.push(at, &change.old_key, None));
+
+            let mut batch = RowBatch::default();
+            for (at, change) in changes.iter().enumerate() {
+                _ = batch.push(at, &change.old_key, None);
+            }
+
             let seen_ts = if locking.isolation.keeps_snapshot() { txn.first_snapshot() } else { txn.read_ts().await? };
             let skipped_positions = batch.send(&txn, seen_ts).await?.skipped_positions(&txn).await?;
             let skipped_keys =
                 Vec::from_iter(skipped_positions.into_iter().map(|at| std::mem::take(&mut changes[at].old_key)));
             changes.retain(|change| !change.old_key.is_empty());
+
             for change in &changes {
                 writer.delete_entries(&change.old_key, &change.row, options.settings)?;
                 if writer.is_full() {
@@ -328,6 +346,7 @@ impl ConstraintEnforcer<'_> {
                 }
             }
             self.queue_deletes(queue, &target.table, &changes)?;
+
             for keys in skipped_keys.chunks(ROWS_AT_ONCE) {
                 let changes = children.lock(keys.to_vec(), locking, RowLockMode::KeyWrite).await?;
                 target.delete(&txn, &changes, options).await?;
@@ -362,12 +381,16 @@ impl ConstraintEnforcer<'_> {
         let ReferentialAction { child, key, .. } = action;
         change.old.clone_from(&change.row);
         if action.action == Action::SetNull {
-            key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null);
+            for at in key.set_by(action.on_delete) {
+                change.row[at] = Datum::Null;
+            }
             return Ok(());
         }
-        let new = new_keys
-            .get(&encode_lookup_key(&project_columns(&change.old, &key.columns), &self.child_encodings(child, key)?));
-        let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
+
+        let old_key =
+            encode_lookup_key(&project_columns(&change.old, &key.columns), &self.child_encodings(child, key)?);
+        let new = new_keys.get(&old_key).ok_or_else(|| SqlError::internal("a child of no key was found"))?;
+
         let parent = self.parent(key)?;
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
             let from = parent.columns[*referenced].column_type;

@@ -94,7 +94,7 @@ impl<'a> AntiJoin<'a> {
                 parent_scans.push((FullScan::new(txn, holder, &within.referenced, false), within.referenced.clone()));
             }
         }
-        let (parent_rows, child_rows, parent_values, recent_lookups) = Default::default();
+
         Ok(Self {
             txn,
             catalog,
@@ -102,10 +102,10 @@ impl<'a> AntiJoin<'a> {
             parent,
             key,
             parent_scans,
-            parent_rows,
-            child_rows,
-            parent_values,
-            recent_lookups,
+            parent_rows: 0,
+            child_rows: 0,
+            parent_values: ValueSet::default(),
+            recent_lookups: ValueSet::default(),
         })
     }
 
@@ -117,6 +117,7 @@ impl<'a> AntiJoin<'a> {
         if self.recent_lookups.is_full() {
             self.recent_lookups = ValueSet::default();
         }
+
         let key = self.key;
         let mut buffer = Vec::new();
         let mut lookups = Vec::new();
@@ -132,6 +133,7 @@ impl<'a> AntiJoin<'a> {
             }
             Ok(())
         })?;
+
         let txn = self.txn;
         Ok(orphans(|_| txn, self.catalog, self.child, self.parent, key, &lookups).await?.into_iter().next())
     }

@@ -29,6 +29,7 @@ impl ConstraintEnforcer<'_> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         parent.check_collator_versions()?;
         let encodings = encodings_of(parent, &key.referenced);
+
         // Look up equal foreign key values only once: `searched` holds the distinct ones. Each entry of `rows` has the
         // position of its values in `searched`, or `None` if no parent row can have them.
         let mut searched = Vec::new();
@@ -47,15 +48,17 @@ impl ConstraintEnforcer<'_> {
                 rows.push((position, (row_key, values)));
             }
         }
+
         let missing = self.find_missing_parents(key, &searched).await?;
         let failed =
             Vec::from_iter(rows.into_iter().filter(|(at, _)| at.is_none_or(|at| missing[at])).map(|(_, row)| row));
         if failed.is_empty() {
             return Ok(());
         }
-        Box::pin(self.find_remaining_violation(child, key, &failed))
-            .await?
-            .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
+        match Box::pin(self.find_remaining_violation(child, key, &failed)).await? {
+            Some(values) => Err(orphan(child, parent, key, &values)),
+            None => Ok(()),
+        }
     }
 
     /// Given child rows whose parent is missing, returns the foreign key values of one that still violates the
@@ -70,6 +73,7 @@ impl ConstraintEnforcer<'_> {
         let txn = self.reader.txn(child.storage_id);
         let codec = TableCodec::new(child);
         let encodings = encodings_of(child, &key.columns);
+
         let mut vanished = Vec::new();
         for &(row_key, values) in rows {
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
@@ -87,11 +91,12 @@ impl ConstraintEnforcer<'_> {
                 _ => vanished.push(values.clone()),
             }
         }
+
         // These rows are no longer under their old keys. An update may have changed their primary keys, so search for
         // them by their foreign key values.
         let mut children = self.scan_children(child, key, &vanished)?;
-        while let Some(found) = children.next().await? {
-            if let Some(first) = found.first() {
+        while let Some(batch) = children.next().await? {
+            if let Some(first) = batch.first() {
                 return Ok(Some(project_columns(&first.row, &key.columns)));
             }
         }
@@ -112,6 +117,7 @@ impl ConstraintEnforcer<'_> {
         if key.period {
             return Box::pin(self.check_gaps(parent, child, key, &old)).await;
         }
+
         let mut is_back = vec![false; old.len()];
         let restricts = matches!(
             events.first().map(|event| &event.kind),
@@ -121,10 +127,13 @@ impl ConstraintEnforcer<'_> {
             for holder in catalog.referenced_partitions(parent.id) {
                 if holder.family.partitioned_by.is_none() {
                     let present = self.find_present_parents(holder, &catalog.key_within(key, holder)?, &old).await?;
-                    is_back.iter_mut().zip(present).for_each(|(is_back, is_present)| *is_back |= is_present);
+                    for (is_back, is_present) in is_back.iter_mut().zip(present) {
+                        *is_back |= is_present;
+                    }
                 }
             }
         }
+
         let removed = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
         let child_keys = removed
             .filter_map(|(old, _)| self.to_child_types(child, key, old).transpose())
@@ -132,6 +141,7 @@ impl ConstraintEnforcer<'_> {
         let Some(row) = self.scan_children(child, key, &child_keys)?.any(&self.state.locking).await? else {
             return Ok(());
         };
+
         let values = parent_values(child, self.parent(key)?, key, &project_columns(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
         let error = if restricts { restricted } else { referenced };

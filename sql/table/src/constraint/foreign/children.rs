@@ -46,6 +46,7 @@ fn best_index(
     // the last column is the most selective.
     let last = parent.and_then(|parent| key.referenced.iter().position(|at| Some(at) == parent.key.last()));
     let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
+
     let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| searchable.contains(at))));
     for (place, index) in target.indexes.iter().enumerate() {
         let leading = index.leading_columns(&target.table, searchable);
@@ -93,20 +94,23 @@ impl ChildScan<'_> {
             if self.spans.is_empty() {
                 return Ok(None);
             }
+
             let spans = Vec::from_iter(self.spans.drain(..self.spans.len().min(SPANS_AT_ONCE)));
             let limit = if self.is_exact { self.batch_rows } else { 0 };
             let pages = self.view.scan_spans(&spans, SpanOptions { limit, reverse: false }).await?;
-            pages.iter().rev().filter_map(|page| page.rest.clone()).for_each(|rest| self.spans.push_front(rest));
+            for rest in pages.iter().rev().filter_map(|page| page.rest.clone()) {
+                self.spans.push_front(rest);
+            }
             self.pairs.extend(pages.into_iter().flat_map(|page| page.rows.into_pairs()));
         }
+
         let count = self.pairs.len().min(std::mem::replace(&mut self.batch_rows, ROWS_AT_ONCE));
         let pairs = self.pairs.drain(..count);
-        Ok(Some(match self.index.map(|at| &self.target.indexes[at]) {
-            None => pairs.map(|(key, value)| (key, Some(value))).unzip(),
-            Some(index) => {
-                (pairs.map(|(key, value)| index.row_key(&key, &value)).collect::<SqlResult<_>>()?, Vec::new())
-            }
-        }))
+        let Some(index) = self.index.map(|at| &self.target.indexes[at]) else {
+            return Ok(Some(pairs.map(|(key, value)| (key, Some(value))).unzip()));
+        };
+        let row_keys = pairs.map(|(key, value)| index.row_key(&key, &value)).collect::<SqlResult<_>>()?;
+        Ok(Some((row_keys, Vec::new())))
     }
 
     fn decode_if_child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
@@ -148,6 +152,7 @@ impl ChildScan<'_> {
     pub async fn lock(&self, keys: Vec<Bytes>, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Vec<Change>> {
         let rows = locking.lock(&self.view, &keys, mode, false).await?;
         let lock = locking.request(mode, OnLocked::Wait);
+
         let mut children = Vec::with_capacity(keys.len());
         for (key, row) in keys.into_iter().zip(rows) {
             let value = row.value.clone();
@@ -168,6 +173,7 @@ impl ChildScan<'_> {
                 if self.is_unpublished {
                     return Ok(Some(row));
                 }
+
                 let locked =
                     self.view.lock_rows(std::slice::from_ref(&old_key), &lock).await?.pop().unwrap_or_default();
                 let (key, locked) = self.view.follow_row(old_key, locked, &lock).await?;
@@ -207,6 +213,7 @@ impl ConstraintEnforcer<'_> {
         let target = Target::of(child);
         let view = self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement();
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
+
         // An index cannot find the texts that are equal only under the parent's collation.
         let encodings = self.child_encodings(child, key)?;
         let columns = key
@@ -217,11 +224,13 @@ impl ConstraintEnforcer<'_> {
         let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
         let (index, leading) = best_index(&target, &readable, key, &searchable, self.state.catalog.by_id(key.parent));
         let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
+
         let primary = KeyForm::primary(child);
         let prefix_of = |values: Vec<Datum>| match index {
             Some(place) => target.indexes[place].prefix_of(values),
             None => primary.key_of(&values),
         };
+
         let mut starts = BTreeSet::new();
         let mut spans = VecDeque::<KeyRange>::new();
         for values in child_keys {
@@ -236,6 +245,7 @@ impl ConstraintEnforcer<'_> {
                 _ => {}
             }
         }
+
         Ok(ChildScan {
             lookup_keys: child_keys.iter().map(|values| encode_lookup_key(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),

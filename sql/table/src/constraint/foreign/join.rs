@@ -79,6 +79,7 @@ impl ParentJoin {
                 continue;
             }
             record.clone_into(&mut self.record);
+
             let number = record.get_u32();
             let mut values = Vec::new();
             while !record.is_empty() {
@@ -108,10 +109,14 @@ impl ConstraintEnforcer<'_> {
         if joined.is_deferred && !join.commit_follows {
             return Ok(false);
         }
+
         let values = key.columns.iter().map(|at| &row[*at]);
         join.record.clear();
         join.record.put_u32(joined.number);
-        values.clone().for_each(|value| put_datum(value, &mut join.record));
+        for value in values.clone() {
+            put_datum(value, &mut join.record);
+        }
+
         if !join.recent_records.contains(&join.record) && needs_parent(key, values) {
             join.sorter.push(&join.record, |payload| payload.put_u64(join.record_count))?;
             if join.recent_records.is_full() {
@@ -136,6 +141,7 @@ impl ConstraintEnforcer<'_> {
     /// Checks and protects all parents. Fails with 23503 for the earliest row without one.
     pub(in crate::constraint) async fn run_join(&self, join: &mut ParentJoin) -> SqlResult<()> {
         let keys = BTreeMap::from_iter(join.keys.iter().map(|(ids, key)| (key.number, (*ids, key.is_deferred))));
+
         let mut earliest: Option<((bool, u64), SqlError)> = None;
         join.record.clear();
         join.recent_records = ValueSet::default();
@@ -154,6 +160,7 @@ impl ConstraintEnforcer<'_> {
                 }
                 next = join.next_distinct()?;
             }
+
             if let Some((child, key)) = self.foreign_key(child, key)
                 && let Some((position, values)) = self.find_earliest_orphan(child, key, batch).await?
             {
@@ -171,6 +178,7 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<Option<(u64, Vec<Datum>)>> {
         let parent = self.parent(key)?;
         parent.check_collator_versions()?;
+
         let mut searched = Vec::new();
         let mut places = Vec::new();
         for (_, values) in &batch {
@@ -178,15 +186,19 @@ impl ConstraintEnforcer<'_> {
             places.push(converted.is_some().then_some(searched.len()));
             searched.extend(converted);
         }
+
         let mut missing = vec![true; searched.len()];
         if self.reader.is_unpublished(child.storage_id) && !self.state.locking.isolation.keeps_snapshot() {
             for (holder, key) in self.state.catalog.holders(key)? {
                 let present = self.find_present_parents(holder, &key, &searched).await?;
-                missing.iter_mut().zip(present).for_each(|(is_missing, is_present)| *is_missing &= !is_present);
+                for (is_missing, is_present) in missing.iter_mut().zip(present) {
+                    *is_missing &= !is_present;
+                }
             }
         } else {
             missing = self.find_missing_parents(key, &searched).await?;
         }
+
         let orphans = batch.into_iter().zip(places).filter(|(_, place)| place.is_none_or(|place| missing[place]));
         Ok(orphans.map(|(row, _)| row).min_by_key(|(position, _)| *position))
     }

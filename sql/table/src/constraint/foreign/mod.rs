@@ -129,16 +129,19 @@ pub(super) fn removal_event(
         RowChange::Move(old, ..) if key.parent == table.id => (old, None),
         RowChange::Update(old, new) | RowChange::Move(old, new, _) => (old, Some(new)),
     };
+
     // For a foreign key to a partitioned table, a move between its partitions is an update of the statement's target.
     let table = match change {
         RowChange::Move(.., target) if new.is_some() => target,
         _ => table.id,
     };
+
     // A value that is equal but not identical counts as changed, such as citext in another letter case.
     let is_kept = new.is_some_and(|new| key.referenced.iter().all(|at| is_identical(&old[*at], &new[*at])));
     if is_kept || key.referenced.iter().any(|at| old[*at].is_null()) {
         return None;
     }
+
     let action = if new.is_some() { key.on_update } else { key.on_delete };
     let deferral = if action == Action::NoAction { key.deferral } else { Deferral::Never };
     let old = project_columns(old, &key.referenced);
@@ -192,7 +195,7 @@ fn encode_lookup_key(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
 /// Converts `values` from the types `from` to the types `to`. Returns `None` if a value cannot be represented exactly,
 /// such as 1.5 as an integer.
 fn convert_values(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
-    let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
+    let convert = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
         // The type `character` ignores trailing blanks. Converted to it, the text `'a '` would wrongly match `'a'`, so
         // treat such a text as not convertible.
         let is_padded =
@@ -205,7 +208,7 @@ fn convert_values(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult
             Err(error) => Err(error),
         }
     };
-    values.iter().zip(from.iter().zip(to)).map(one).collect()
+    values.iter().zip(from.iter().zip(to)).map(convert).collect()
 }
 
 /// Returns whether converting `value` to `new` has lost a part of it: a time of day, digits of a float, or the end of a
@@ -223,6 +226,7 @@ fn convert_losslessly(value: &Datum, from: PgType, to: ColumnType, settings: &Fo
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());
     }
+
     // The shortest text of a float is not its exact value, so another float type would read a different number.
     let float = match (value, to.pg_type.below_domains()) {
         (Datum::Float4(number), PgType::Float8) => Some(Datum::Float8(f64::from(*number))),
@@ -232,6 +236,7 @@ fn convert_losslessly(value: &Datum, from: PgType, to: ColumnType, settings: &Fo
     if let Some(float) = float {
         return convert_losslessly(&float, to.pg_type.below_domains(), to, settings);
     }
+
     let out_of_range =
         |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));
     match (value.as_i64().filter(|_| from.is_integer()), to.pg_type) {

@@ -67,22 +67,28 @@ impl ConstraintEnforcer<'_> {
                 None => groups.push(EventGroup { events: vec![event], positions: vec![position] }),
             }
         }
+
         let mut keeps_order = vec![false; groups.len()];
         for at in 0..groups.len() {
             for other in self.interfering_groups(&groups, at).await? {
-                (keeps_order[at], keeps_order[other]) = (true, true);
+                keeps_order[at] = true;
+                keeps_order[other] = true;
             }
         }
+
         let mut actions = Vec::new();
         let mut ordered = Vec::new();
         let mut checks = Vec::new();
         for (EventGroup { events, positions }, keeps_order) in groups.into_iter().zip(keeps_order) {
-            match keeps_order {
-                true => ordered.extend(positions.into_iter().zip(events)),
-                false if is_action(&events[0]) => actions.push(events),
-                false => checks.push(events),
+            if keeps_order {
+                ordered.extend(positions.into_iter().zip(events));
+            } else if is_action(&events[0]) {
+                actions.push(events);
+            } else {
+                checks.push(events);
             }
         }
+
         ordered.sort_by_key(|(position, _)| *position);
         actions.extend(group_events(ordered.into_iter().map(|(_, event)| event), true));
         actions.extend(checks);
@@ -103,6 +109,7 @@ impl ConstraintEnforcer<'_> {
         let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
         let mut writes =
             Vec::from_iter(others.filter_map(|(other, queued)| Some((other, self.action_writes(&queued.events[0])?))));
+
         match (&event.kind, self.action_writes(event)) {
             (_, Some(event_write)) => writes.retain(|(_, other)| {
                 let is_same_table = event_write.child.id == other.child.id;
@@ -148,16 +155,17 @@ impl ConstraintEnforcer<'_> {
         groups: &[EventGroup],
         writes: &[(usize, ActionWrites<'_>)],
     ) -> SqlResult<bool> {
-        let checked = self.first_positions(child, key, checks)?;
-        let mut removed = Vec::new();
+        let check_positions = self.first_positions(child, key, checks)?;
+        let mut removal_positions = Vec::new();
         for (group, write) in writes {
-            removed.push(self.first_positions(child, write.key, &groups[*group])?);
+            removal_positions.push(self.first_positions(child, write.key, &groups[*group])?);
         }
+
         let mut children = self.scan_children_of_removed(child, key, &checks.events)?;
         while let Some(rows) = children.next().await? {
             for row in rows.iter().map(|change| &change.row) {
-                let removal = removed.iter().filter_map(|positions| positions.position_of(row)).min();
-                if removal.zip(checked.position_of(row)).is_some_and(|(removal, check)| check < removal) {
+                let removal = removal_positions.iter().filter_map(|positions| positions.position_of(row)).min();
+                if removal.zip(check_positions.position_of(row)).is_some_and(|(removal, check)| check < removal) {
                     return Ok(true);
                 }
             }

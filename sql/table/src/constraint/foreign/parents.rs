@@ -42,6 +42,7 @@ impl ParentLookup {
                 (codec.form().clone(), Some(codec))
             }
         };
+
         let place = |(at, _): &(usize, _)| {
             key.referenced.iter().position(|candidate| candidate == at).ok_or_else(lost_index_error)
         };
@@ -91,16 +92,17 @@ pub async fn orphans<'t>(
     key: &ForeignKeyDescriptor,
     rows: &[Vec<Datum>],
 ) -> SqlResult<Vec<Vec<Datum>>> {
-    let mut open = Vec::new();
+    let mut candidates = Vec::new();
     for values in rows.iter().filter_map(|row| child_values(key, row)) {
-        open.push((parent_values(child, parent, key, &values)?, values));
+        candidates.push((parent_values(child, parent, key, &values)?, values));
     }
+
     for (holder, key) in catalog.holders(key)? {
-        let parent_keys = Vec::from_iter(open.iter().filter_map(|(parent_key, _)| parent_key.clone()));
-        let mut found = has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
-        open.retain(|(parent_key, _)| parent_key.is_none() || found.next() != Some(true));
+        let parent_keys = Vec::from_iter(candidates.iter().filter_map(|(parent_key, _)| parent_key.clone()));
+        let mut presence = has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
+        candidates.retain(|(parent_key, _)| parent_key.is_none() || presence.next() != Some(true));
     }
-    Ok(open.into_iter().map(|(_, values)| values).collect())
+    Ok(candidates.into_iter().map(|(_, values)| values).collect())
 }
 
 impl ConstraintEnforcer<'_> {
@@ -115,6 +117,7 @@ impl ConstraintEnforcer<'_> {
         if let [(only, key)] = &holders[..] {
             return self.find_missing_in_table(only, key, keys).await;
         }
+
         let present = try_join_all(Vec::from_iter(
             holders.iter().map(|(holder, key)| self.find_present_parents(holder, key, keys)),
         ))
@@ -122,10 +125,11 @@ impl ConstraintEnforcer<'_> {
         let mut missing = vec![true; keys.len()];
         for ((holder, key), present) in holders.iter().zip(present) {
             let places = Vec::from_iter((0..keys.len()).filter(|place| present[*place]));
-            let missing_flags = self
-                .find_missing_in_table(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone())))
-                .await?;
-            places.into_iter().zip(missing_flags).for_each(|(place, is_missing)| missing[place] = is_missing);
+            let present_keys = Vec::from_iter(places.iter().map(|place| keys[*place].clone()));
+            let missing_flags = self.find_missing_in_table(holder, key, &present_keys).await?;
+            for (place, is_missing) in places.into_iter().zip(missing_flags) {
+                missing[place] = is_missing;
+            }
         }
         Ok(missing)
     }
@@ -154,12 +158,13 @@ impl ConstraintEnforcer<'_> {
         if lookups.is_empty() {
             return Ok(missing);
         }
+
         let txn = self.reader.txn(parent.storage_id);
-        let found = if self.reader.is_unpublished(parent.storage_id) {
+        let missing_flags = if self.reader.is_unpublished(parent.storage_id) {
             txn.get_many(&lookups).await?.iter().map(Option::is_none).collect()
         } else if self.state.plant.has(Planted::SkipParentLock) {
-            let seen = txn.at_fresh_snapshot().get_many(&lookups).await?;
-            seen.iter().map(Option::is_none).collect()
+            let values = txn.at_fresh_snapshot().get_many(&lookups).await?;
+            values.iter().map(Option::is_none).collect()
         } else {
             match &parents.index {
                 None => self.lock_by_key(txn, &lookups).await?,
@@ -169,7 +174,8 @@ impl ConstraintEnforcer<'_> {
                 }
             }
         };
-        for (place, is_missing) in places.into_iter().zip(found) {
+
+        for (place, is_missing) in places.into_iter().zip(missing_flags) {
             missing[place] = is_missing;
         }
         Ok(missing)
@@ -201,6 +207,7 @@ impl ConstraintEnforcer<'_> {
         if self.state.plant.has(Planted::SkipParentLock) || self.reader.main().is_speculating() {
             return Ok(());
         }
+
         let txn = self.reader.main();
         let mut keys = Vec::new();
         for event in events {
@@ -212,6 +219,7 @@ impl ConstraintEnforcer<'_> {
                 );
             }
         }
+
         let place = txn.lock_place();
         if txn.lock_rows(&keys, &self.key_share_lock(OnLocked::Skip)).await?.iter().any(|row| row.skipped) {
             txn.restore_locks(place).await;
@@ -239,6 +247,7 @@ impl ConstraintEnforcer<'_> {
         if self.state.replica || child.family.keys_disabled || self.state.plant.has(Planted::SkipParentLock) {
             return Vec::new();
         }
+
         let txn = self.reader.main();
         let parent = |key: &ForeignKeyDescriptor| {
             let row_key = self.parent_row_key(child, key, &project_columns(row, &key.columns)).ok()??;
@@ -255,6 +264,7 @@ impl ConstraintEnforcer<'_> {
         if rows.len() > MAX_ROWS_WITH_PARENTS {
             return locks;
         }
+
         for row in rows {
             locks.parent_keys.extend(self.remote_parents(&target.table, row).into_iter().map(|(_, key)| key));
             if let Some((key, parent)) = self.remote_key_under_own_parent(target, row)
@@ -274,6 +284,7 @@ impl ConstraintEnforcer<'_> {
         if self.state.replica || self.uses_txn_snapshot() || child.key.iter().any(|at| row[*at].is_null()) {
             return None;
         }
+
         child.foreign_keys.iter().filter(|key| self.is_identifying(child, key)).find_map(|key| {
             let row_key = target.codec.key(row).ok().filter(|row_key| txn.client().is_remote(row_key))?;
             let parent = self.parent_row_key(child, key, &project_columns(row, &key.columns)).ok()??;
@@ -285,6 +296,7 @@ impl ConstraintEnforcer<'_> {
     fn is_identifying(&self, child: &Table, key: &ForeignKeyDescriptor) -> bool {
         let Some(prefix) = child.key.get(..key.columns.len()) else { return false };
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return false };
+
         // Values that are equal in the child must have the same parent.
         let is_in_prefix = |(at, referenced): (&usize, &usize)| {
             let from = child.columns[*at].column_type.pg_type;
@@ -293,6 +305,7 @@ impl ConstraintEnforcer<'_> {
                 && (from == to || (from.is_integer() && to.is_integer()))
                 && nondeterministic_collator(child, *at).is_none()
         };
+
         key.validated
             && !key.is_deferrable()
             && !child.family.keys_disabled
@@ -307,6 +320,7 @@ impl ConstraintEnforcer<'_> {
         if let Some(value) = txn.own(key) {
             return Some(value.is_none());
         }
+
         let version = txn.locked_version(key, RowLockMode::KeyShare)?;
         // A transaction that has spilled may have deleted the row, even without an exclusive lock.
         let exists = txn.locked_key_has_row(key)? && !txn.may_have_spilled(std::slice::from_ref(key));
@@ -332,6 +346,7 @@ impl ConstraintEnforcer<'_> {
             txn.defer_locks(keys, &self.key_share_lock(OnLocked::Skip), Some(true))?;
             return Ok(vec![false; keys.len()]);
         }
+
         let lock_place = txn.lock_place();
         let mut rows = txn.lock_rows(keys, &self.key_share_lock(OnLocked::Skip)).await?;
         if rows.iter().any(|row| row.skipped) {
@@ -340,7 +355,8 @@ impl ConstraintEnforcer<'_> {
             let reading = if self.uses_txn_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
             let busy_keys = keys.iter().zip(&rows).filter(|(_, row)| row.skipped).map(|(key, _)| key.clone());
             let mut busy_values = reading.get_many(&Vec::from_iter(busy_keys)).await?.into_iter();
-            let mut there = Vec::new();
+
+            let mut places = Vec::new();
             let mut lock_keys = Vec::new();
             for (place, row) in rows.iter_mut().enumerate() {
                 let value = if row.skipped { busy_values.next().flatten() } else { row.value.take() };
@@ -348,19 +364,20 @@ impl ConstraintEnforcer<'_> {
                     *row = LockedRow::default();
                 }
                 if value.is_some() {
-                    there.push(place);
+                    places.push(place);
                     lock_keys.push(keys[place].clone());
                 }
             }
-            for (place, row) in
-                there.into_iter().zip(reading.lock_rows(&lock_keys, &self.key_share_lock(OnLocked::Wait)).await?)
-            {
+
+            let locked_rows = reading.lock_rows(&lock_keys, &self.key_share_lock(OnLocked::Wait)).await?;
+            for (place, row) in places.into_iter().zip(locked_rows) {
                 if row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
                 }
                 rows[place] = row;
             }
         }
+
         let mut missing = Vec::with_capacity(keys.len());
         for (key, row) in keys.iter().zip(&rows) {
             missing.push(self.is_missing(txn, key, row).await?);
@@ -398,43 +415,50 @@ impl ConstraintEnforcer<'_> {
         let codec = TableCodec::new(parent);
         let encodings = encodings_of(parent, &key.referenced);
         let mut missing = vec![false; entries.len()];
-        let mut open: Vec<usize> = (0..entries.len()).collect();
+        let mut pending_places: Vec<usize> = (0..entries.len()).collect();
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
+
         for _ in 0..MAX_ROUNDS {
-            let requested_keys: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
-            let found = if self.uses_txn_snapshot() && !is_index_newer {
+            let requested_keys: Vec<Bytes> = pending_places.iter().map(|place| entries[*place].clone()).collect();
+            let entry_values = if self.uses_txn_snapshot() && !is_index_newer {
                 txn.get_many(&requested_keys).await?
             } else {
                 self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&requested_keys).await?
             };
-            let mut there = Vec::new();
+
+            let mut places = Vec::new();
             let mut rows = Vec::new();
-            for (place, value) in open.drain(..).zip(found) {
+            for (place, value) in pending_places.drain(..).zip(entry_values) {
                 match value {
                     None => missing[place] = true,
                     Some(value) => {
-                        there.push(place);
+                        places.push(place);
                         rows.push(index.row_key(&entries[place], &value)?);
                     }
                 }
             }
+
             let locked = txn.lock_rows(&rows, &self.key_share_lock(OnLocked::Wait)).await?;
             if is_index_newer {
                 self.state.locking.check_unchanged(txn, &locked)?;
             }
-            for ((place, row_key), row) in there.into_iter().zip(&rows).zip(locked) {
+
+            // A row may have changed between the read of its index entry and its lock.
+            for ((place, row_key), row) in places.into_iter().zip(&rows).zip(locked) {
                 let values = match &row.value {
                     Some(value) => Some(project_columns(&codec.decode(row_key, value)?, &key.referenced)),
                     None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };
-                if values.is_none_or(|values| {
-                    encode_lookup_key(&values, &encodings) != encode_lookup_key(parent_keys[place], &encodings)
-                }) {
-                    open.push(place);
+                let has_key = values.is_some_and(|values| {
+                    encode_lookup_key(&values, &encodings) == encode_lookup_key(parent_keys[place], &encodings)
+                });
+                if !has_key {
+                    pending_places.push(place);
                 }
             }
-            if open.is_empty() {
+
+            if pending_places.is_empty() {
                 return Ok(missing);
             }
             if self.uses_txn_snapshot() {

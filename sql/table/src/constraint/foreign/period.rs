@@ -65,27 +65,31 @@ async fn coverage(
     let index = target.indexes.iter().find(|index| index.descriptor.id == key.index);
     let index = index.ok_or_else(|| SqlError::internal(format!("constraint {} has lost its index", key.name)))?;
     let search = ExclusionSearch { target: &target, index, evaluator: &*DEFAULT_SETTINGS };
+
     let at = key.referenced[last];
-    let mut all = Vec::with_capacity(keys.len());
-    for some in keys.chunks(ROWS_AT_ONCE) {
+    let mut coverages = Vec::with_capacity(keys.len());
+    for batch in keys.chunks(ROWS_AT_ONCE) {
         let mut periods = Vec::new();
         let mut probes = Vec::new();
-        for values in some {
+        for values in batch {
             let mut row = vec![Datum::Null; parent.columns.len()];
-            key.referenced.iter().zip(values).for_each(|(at, value)| row[*at] = value.clone());
+            for (at, value) in key.referenced.iter().zip(values) {
+                row[*at] = value.clone();
+            }
             let period = period_of(&values[last], &parent.columns[at])?;
             probes.push(if period.is_empty() { None } else { index.exclusion_key(&row, search.evaluator)? });
             periods.push(period);
         }
-        let found = search.conflicting_rows(txn, &probes).await?;
-        for (mut gap, parents) in periods.into_iter().zip(found) {
+
+        let overlapping_rows = search.conflicting_rows(txn, &probes).await?;
+        for (mut gap, parents) in periods.into_iter().zip(overlapping_rows) {
             for row in parents.values() {
                 gap = gap.minus(&period_of(&row[at], &parent.columns[at])?)?;
             }
-            all.push(Coverage { parents, gap });
+            coverages.push(Coverage { parents, gap });
         }
     }
-    Ok(all)
+    Ok(coverages)
 }
 
 /// Returns for each of `keys` whether the rows of `parent` that `txn` sees cover it. Takes no locks.
@@ -112,30 +116,36 @@ impl ConstraintEnforcer<'_> {
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
         let target = Target::of(parent);
         let lock = locking.request(RowLockMode::KeyShare, OnLocked::Wait);
+
         for _ in 0..MAX_ROUNDS {
             let fresh = self.reader.at_fresh_snapshot();
             let view =
                 if locking.isolation.keeps_snapshot() && !is_index_newer { txn } else { fresh.txn(parent.storage_id) };
-            let found = coverage(view, parent, key, keys).await?;
-            let uncovered = Vec::from_iter(found.iter().map(|coverage| !coverage.is_complete()));
+            let coverages = coverage(view, parent, key, keys).await?;
+            let uncovered = Vec::from_iter(coverages.iter().map(|coverage| !coverage.is_complete()));
             if self.reader.is_unpublished(parent.storage_id) {
                 return Ok(uncovered);
             }
-            let parents = BTreeMap::from_iter(found.into_iter().flat_map(|coverage| coverage.parents));
+
+            let parents = BTreeMap::from_iter(coverages.into_iter().flat_map(|coverage| coverage.parents));
             let row_keys = Vec::from_iter(parents.keys().cloned());
             let locked = txn.lock_rows(&row_keys, &lock).await?;
             if is_index_newer {
                 locking.check_unchanged(txn, &locked)?;
             }
+
+            // The rows were read before they were locked, so their keys may have changed in between.
             let mut is_unchanged = true;
-            for ((row_key, seen), row) in parents.iter().zip(locked) {
+            for ((row_key, unlocked_row), row) in parents.iter().zip(locked) {
                 if row.value.is_none() && row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
                 }
                 let newest = row.value.map(|value| target.codec.decode(row_key, &value)).transpose()?;
-                is_unchanged &=
-                    newest.is_some_and(|newest| key.referenced.iter().all(|at| is_identical(&seen[*at], &newest[*at])));
+                is_unchanged &= newest.is_some_and(|newest| {
+                    key.referenced.iter().all(|at| is_identical(&unlocked_row[*at], &newest[*at]))
+                });
             }
+
             if is_unchanged {
                 return Ok(uncovered);
             }
@@ -160,6 +170,7 @@ impl ConstraintEnforcer<'_> {
         let referenced_columns = key.referenced[..last].to_vec();
         let others = ForeignKeyDescriptor { columns, referenced: referenced_columns, ..key.clone() };
         let encodings = self.child_encodings(child, &others)?;
+
         let mut gaps = Gaps::new();
         let mut child_keys = Vec::new();
         for (old, gap) in removed.iter().zip(self.remaining_gaps(parent, key, removed).await?) {
@@ -170,6 +181,7 @@ impl ConstraintEnforcer<'_> {
                 child_keys.push(values);
             }
         }
+
         let at = key.columns[last];
         let removed_key_of = |row: &[Datum]| -> SqlResult<Option<Vec<Datum>>> {
             let lookup_key = encode_lookup_key(&project_columns(row, &others.columns), &encodings);
@@ -181,9 +193,11 @@ impl ConstraintEnforcer<'_> {
             Ok(None)
         };
         let is_in_gap = |row: &[Datum]| removed_key_of(row).map(|old| old.is_some());
+
         let mut children = self.scan_children(child, &others, &child_keys)?;
         children.filter = Some(&is_in_gap);
         let Some(row) = children.any(&self.state.locking).await? else { return Ok(()) };
+
         let (child, key) = catalog.declared_key(child, key);
         Err(referenced(
             child,
@@ -205,12 +219,15 @@ impl ConstraintEnforcer<'_> {
         let fresh = self.reader.at_fresh_snapshot();
         let column = &self.parent(key)?.columns[key.referenced[last]];
         let mut gaps = removed.iter().map(|old| period_of(&old[last], column)).collect::<SqlResult<Vec<_>>>()?;
+
         for holder in catalog.referenced_partitions(parent.id) {
             if holder.family.partitioned_by.is_none() {
-                let found =
+                let coverages =
                     coverage(fresh.txn(holder.storage_id), holder, &catalog.key_within(key, holder)?, removed).await?;
-                for (gap, found) in gaps.iter_mut().zip(found).filter(|(_, found)| !found.parents.is_empty()) {
-                    *gap = found.gap;
+                for (gap, coverage) in gaps.iter_mut().zip(coverages) {
+                    if !coverage.parents.is_empty() {
+                        *gap = coverage.gap;
+                    }
                 }
             }
         }
