@@ -1,5 +1,5 @@
-//! The rows of a scan response in one buffer, so that a row costs neither an allocation nor a reference count. Pure
-//! logic, without I/O.
+//! Rows packed into one buffer, so that a row costs neither an allocation nor a reference count. Scan responses and
+//! sorted runs have this format. Pure logic, without I/O.
 //!
 //! ```text
 //!   (key length u32 LE ‖ value length u32 LE ‖ key ‖ value)*
@@ -8,15 +8,33 @@
 use bytes::Bytes;
 
 /// Bytes of a row's header: the lengths of its key and value.
-const HEADER_LEN: usize = 8;
+pub(crate) const HEADER_LEN: usize = 8;
 
-/// Appends a row.
+/// Appends a row. Key and value have less than 4 GiB each.
 #[inline]
 pub(crate) fn push(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    assert!(u32::try_from(key.len() | value.len()).is_ok(), "a length fits into the row's header");
+
     out.reserve(HEADER_LEN + key.len() + value.len());
     out.extend_from_slice(&(key.len() as u64 | (value.len() as u64) << 32).to_le_bytes());
     out.extend_from_slice(key);
     out.extend_from_slice(value);
+}
+
+/// Takes the first row off `buffer`, as key and value. Returns `None`, and takes nothing, if no whole row is left.
+#[inline]
+pub(crate) fn take_row<'a>(buffer: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (key_len, rest) = buffer.split_first_chunk()?;
+    let (value_len, rest) = rest.split_first_chunk()?;
+    let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+    let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*value_len) as usize)?;
+    *buffer = rest;
+    Some((key, value))
+}
+
+/// Iterates over the whole rows in `buffer`, as key and value.
+pub(crate) fn rows(mut buffer: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || take_row(&mut buffer))
 }
 
 /// The rows (keys and values) of a scan response, in scan order, packed into one buffer.
@@ -69,18 +87,15 @@ impl PackedRows {
     /// `None` at the end.
     #[inline]
     pub fn read(&self, offset: &mut usize) -> Option<(&[u8], &[u8])> {
-        let (header, rest) = self.buffer.get(*offset..)?.split_first_chunk()?;
-        let lengths = u64::from_le_bytes(*header);
-        let (key, rest) = rest.split_at_checked(lengths as u32 as usize)?;
-        let value = rest.get(..(lengths >> 32) as usize)?;
+        let mut rest = self.buffer.get(*offset..)?;
+        let (key, value) = take_row(&mut rest)?;
         *offset += HEADER_LEN + key.len() + value.len();
         Some((key, value))
     }
 
     /// Iterates over the rows, as key and value.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let mut offset = 0;
-        std::iter::from_fn(move || self.read(&mut offset))
+        rows(&self.buffer)
     }
 
     /// A copy of the rows whose keys pass a test.

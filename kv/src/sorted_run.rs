@@ -1,18 +1,16 @@
 //! Sorted runs: rows in key order, packed into one piece of memory. Pure logic, without I/O.
 //!
-//! ```text
-//!   run := row*        row := key length u32 LE ‖ value length u32 LE ‖ key ‖ value        keys ascend strictly
-//! ```
-//!
-//! Bulk loads send runs, and each file of a backup holds one.
+//! A run has the format of `packed`, and its keys ascend strictly. Bulk loads send runs, and each file of a backup
+//! holds one.
 
 use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::Error;
-
-const HEADER_LEN: usize = 8;
+use crate::{
+    Error,
+    packed::{self, HEADER_LEN, rows, take_row},
+};
 
 /// Rows in key order, packed into one buffer. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,21 +19,6 @@ pub struct SortedRun(Bytes);
 /// Unsorted rows, collected to be sorted into a [`SortedRun`].
 #[derive(Debug, Default)]
 pub struct SortedRunBuilder(Vec<u8>);
-
-/// Takes the first row off `packed`; `None` when no whole row is left.
-#[inline]
-fn take_row<'a>(packed: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let (key_len, rest) = packed.split_first_chunk()?;
-    let (value_len, rest) = rest.split_first_chunk()?;
-    let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
-    let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*value_len) as usize)?;
-    *packed = rest;
-    Some((key, value))
-}
-
-fn rows(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    std::iter::from_fn(move || take_row(&mut packed))
-}
 
 impl SortedRun {
     /// Validates a run from the network or from a file.
@@ -127,11 +110,7 @@ impl SortedRunBuilder {
     /// Adds a row. The key is not empty; key and value have less than 4 GiB each.
     #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
-        for part in [key, value] {
-            self.0.extend_from_slice(&u32::try_from(part.len()).expect("rows fit into a proposal").to_le_bytes());
-        }
-        self.0.extend_from_slice(key);
-        self.0.extend_from_slice(value);
+        packed::push(&mut self.0, key, value);
     }
 
     /// Makes room for about `bytes` in all, so that the buffer is not copied as it grows.
