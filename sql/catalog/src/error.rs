@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use parking_lot::Mutex;
+pub use pg::Redaction;
 
 /// A five-character error code of PostgreSQL's appendix A.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -280,6 +281,8 @@ pub struct Report {
     pub message: String,
     /// An optional secondary message with more detail.
     pub detail: Option<String>,
+    /// Set if `detail` shows the values of a row; see `CatalogSnapshot::redacted`.
+    pub redaction: Option<Redaction>,
     /// An optional suggestion for fixing the problem.
     pub hint: Option<String>,
     /// The 1-based character position in the statement's text.
@@ -307,8 +310,9 @@ impl From<pg::Error> for SqlError {
         if let Some(hint) = error.hint() {
             converted = converted.with_hint(hint.to_owned());
         }
-        let object = |kind| error.object(kind).map(str::to_owned);
+        let object = |kind| pg::error_object_name(&error, kind).map(str::to_owned);
         let report = &mut *converted.0;
+        report.redaction = Redaction::of(&error);
         report.place = error.context().map(str::to_owned);
         report.object = ErrorObject {
             schema: object(pg::ErrorObject::Schema),
@@ -350,6 +354,7 @@ impl SqlError {
             sqlstate,
             message: message.into(),
             detail: None,
+            redaction: None,
             hint: None,
             position: None,
             place: None,
@@ -483,14 +488,21 @@ impl SqlError {
         self.0.message = message.into();
         self
     }
-    /// Sets the error's DETAIL message.
+    /// Sets the error's DETAIL message. One that shows the values of a row needs [`Self::with_row_detail`].
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
         self
     }
-    /// Removes the error's DETAIL message.
-    pub fn without_detail(mut self) -> Self {
-        self.0.detail = None;
+    /// Sets a DETAIL message that shows the values of a row. `redaction` says who may read them.
+    pub fn with_row_detail(mut self, detail: impl Into<String>, redaction: Redaction) -> Self {
+        self.0.redaction = Some(redaction);
+        self.with_detail(detail)
+    }
+    /// Removes the values of a row from the DETAIL message, if it shows any.
+    pub(crate) fn without_row_values(mut self) -> Self {
+        if let Some(redaction) = self.0.redaction.take() {
+            self.0.detail = redaction.redacted_detail;
+        }
         self
     }
     /// Sets the error's HINT message.
@@ -667,6 +679,9 @@ pub fn outside(error: SqlError) -> pg::Error {
         if let Some(name) = name {
             converted = converted.with_object(kind, name.clone());
         }
+    }
+    if let Some(redaction) = &error.redaction {
+        converted = redaction.attach_to(converted);
     }
     converted
 }

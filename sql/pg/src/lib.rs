@@ -24,6 +24,7 @@
 //!   collation                  locales, and the keys that order texts in them
 //!   parse                      the grammar, and the dialect of PostgreSQL 15 during an upgrade
 //!   node  relations  oids      the nodes of the tree; the list of system relations; object ids
+//!   redaction                  the mark of an error that shows row values
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
 //! ```
 //!
@@ -50,6 +51,7 @@ pub mod oids;
 pub mod parse;
 pub mod partition;
 mod query;
+mod redaction;
 pub mod relations;
 mod runtime;
 pub mod statement;
@@ -100,6 +102,7 @@ pub use parse::{
 };
 pub use partition::PartitionRouter;
 pub use query::current_of;
+pub use redaction::{Redaction, error_object_name};
 pub use runtime::{Functions, Runtime, ValueStream, clear_function_cache, install_functions, may_contain_time};
 pub use rupg_common::{Category as ErrorCategory, Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_sql::{Lexer, Value as TokenValue, character, nodes as ast, token};

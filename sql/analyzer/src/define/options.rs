@@ -52,6 +52,11 @@ pub(super) fn duplicate_key(index: &str) -> Error {
     Error::new(SqlState::UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{index}\""))
 }
 
+/// Like [`duplicate_key`], with a `detail` that shows the key to superusers.
+pub(super) fn duplicate_key_with_detail(index: &str, detail: String) -> Error {
+    pg::Redaction::SUPERUSERS_ONLY.attach_to(duplicate_key(index).with_detail(detail))
+}
+
 /// Returns the error for an option that is given twice.
 pub(super) fn conflicting(option: &DefElem) -> Error {
     error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", position(option.location))

@@ -12,7 +12,7 @@ use pg::{
 
 use super::{
     definer::Definer,
-    options::{self, duplicate_key, invalid_object, invalid_value, not_yet, syntax, undefined},
+    options::{self, duplicate_key_with_detail, invalid_object, invalid_value, not_yet, syntax, undefined},
     writer::{Writer, found},
 };
 use crate::{
@@ -57,8 +57,8 @@ pub(super) fn find_parser(definer: &Definer<'_>, parts: &[&str]) -> Result<u32> 
 
 /// Returns the error for a new object whose name is taken. `prefix` is that of the columns of its system table.
 fn name_taken(table: &str, prefix: &str, (namespace, name): (u32, &str)) -> pg::Error {
-    duplicate_key(&format!("{table}_{prefix}name_index"))
-        .with_detail(format!("Key ({prefix}name, {prefix}namespace)=({name}, {namespace}) already exists."))
+    let detail = format!("Key ({prefix}name, {prefix}namespace)=({name}, {namespace}) already exists.");
+    duplicate_key_with_detail(&format!("{table}_{prefix}name_index"), detail)
 }
 
 pub(super) fn create_configuration(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
@@ -209,7 +209,7 @@ fn alter_mappings(
             Some(_) if dictionaries.is_empty() => {}
             Some(_) if !alter.r#override => {
                 let detail = format!("Key (mapcfg, maptokentype, mapseqno)=({}, {token}, 1) already exists.", row.oid);
-                return Err(duplicate_key("pg_ts_config_map_index").with_detail(detail));
+                return Err(duplicate_key_with_detail("pg_ts_config_map_index", detail));
             }
             _ => drop(row.mappings.insert(token, dictionaries.clone())),
         }

@@ -228,39 +228,12 @@ impl CatalogSnapshot {
     /// Removes the row values from the DETAIL of a constraint violation, unless the current user may read the whole
     /// table that they come from.
     pub fn redacted(&self, error: SqlError) -> SqlError {
-        let shows_values = error.detail.as_ref().is_some_and(|detail| {
-            ["Key (", "Failing row", "Partition key"].iter().any(|begin| detail.starts_with(begin))
-        });
-        if !shows_values || self.is_superuser() {
+        let Some(redaction) = &error.redaction else { return error };
+
+        let source = redaction.table.and_then(|id| self.by_id(id));
+        if self.is_superuser() || source.is_some_and(|table| self.has_whole(table, acl::SELECT)) {
             return error;
         }
-        let table = error
-            .object
-            .schema
-            .as_ref()
-            .zip(error.object.table.as_ref())
-            .and_then(|(schema, name)| self.table(schema, name));
-        let detail = error.detail.as_deref().unwrap_or_default();
-        // When a referenced row is updated or deleted, the foreign key violation names the referencing table, but shows
-        // values of the referenced table. In that case, check the privileges on the referenced table.
-        let source = match table
-            .and_then(|table| table.foreign_keys.iter().find(|key| Some(&key.name) == error.object.constraint.as_ref()))
-        {
-            Some(key) if error.message.starts_with("update or delete") => self.by_id(key.parent),
-            _ => table,
-        };
-        if source.is_some_and(|table| self.has_whole(table, acl::SELECT)) {
-            return error;
-        }
-        if error.sqlstate == SqlState::EXCLUSION_VIOLATION {
-            return error.with_detail("Key conflicts with existing key.");
-        }
-        let rest = detail
-            .rsplit_once(") is ")
-            .filter(|_| [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.sqlstate));
-        match rest.map(|(_, rest)| format!("Key is {rest}")) {
-            Some(detail) => error.with_detail(detail),
-            None => error.without_detail(),
-        }
+        error.without_row_values()
     }
 }

@@ -499,10 +499,14 @@ pub fn not_created(error: SqlError) -> SqlError {
         error.detail.as_deref().unwrap_or("Duplicate keys exist.").replace(" already exists.", " is duplicated.");
     let schema = error.object.schema.clone();
     let table = error.object.table.clone();
-    SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
-        .with_detail(detail)
+
+    let reworded = SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
         .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())
-        .with_constraint(&name)
+        .with_constraint(&name);
+    match &error.redaction {
+        Some(redaction) => reworded.with_row_detail(detail, redaction.clone()),
+        None => reworded.with_detail(detail),
+    }
 }
 
 /// Removes an index from a table, and schedules its entries for deletion.

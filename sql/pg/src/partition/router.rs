@@ -14,6 +14,8 @@ use crate::{
     Runtime,
     catalog::{Catalog, Relation, RelationKind},
     eval::{self, ColumnId, RowEnvironment, Scalar},
+    oids,
+    redaction::Redaction,
     tree::{Expr, ExprKind},
 };
 
@@ -147,8 +149,11 @@ fn format_key_values(types: impl Iterator<Item = u32>, values: &[Value], runtime
     Ok(texts.join(", "))
 }
 
+/// Returns error 23514, whose `detail` shows values of a row of `table`.
 fn check_violation_error(table: &Relation, message: String, detail: String, runtime: &Runtime<'_>) -> Error {
     let schema = runtime.catalog().schema(table.namespace).map(|schema| schema.name.clone()).unwrap_or_default();
     let error = Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail);
-    error.with_object(Object::Schema, schema).with_object(Object::Table, table.name.clone())
+    let error = error.with_object(Object::Schema, schema).with_object(Object::Table, table.name.clone());
+    let redaction = oids::id_of(table.oid).map_or(Redaction::SUPERUSERS_ONLY, Redaction::for_table);
+    redaction.attach_to(error)
 }

@@ -83,11 +83,11 @@ impl<H: Host> Interpreter<'_, H> {
         }
 
         let report = self.raised_report(raise)?;
-        match raise.level {
-            Some(level) => self.host.notify(level, report.with(Item::Stack, call_stack()))?,
-            None => return Err(H::error(report)),
+        match (raise.level, &self.caught_error) {
+            (Some(level), _) => self.host.notify(level, report.with(Item::Stack, call_stack())),
+            (None, Some(caught)) => Err(H::error_in_handler(report, &caught.error)),
+            (None, None) => Err(H::error(report)),
         }
-        Ok(())
     }
 
     fn raised_report(&mut self, raise: &Raise) -> Result<Report, H::Error> {

@@ -68,6 +68,10 @@ pub trait Host {
 
     /// Converts a report to an error.
     fn error(report: Report) -> Self::Error;
+    /// Converts a report that RAISE has made in the handler of the error `_cause`, whose items it may have copied.
+    fn error_in_handler(report: Report, _cause: &Self::Error) -> Self::Error {
+        Self::error(report)
+    }
     /// Returns the items of an error.
     fn report(error: &Self::Error) -> Report;
     /// Adds a line to the end of an error's CONTEXT.

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     store::REPLICATION_ORIGINS,
 };
 use kv::{Client, Txn};
@@ -115,7 +115,7 @@ pub async fn create(txn: &Txn, name: &str) -> SqlResult<Origin> {
     if origins.iter().any(|origin| origin.name == name) {
         let message = "duplicate key value violates unique constraint \"pg_replication_origin_roname_index\"";
         return Err(SqlError::new(SqlState::UNIQUE_VIOLATION, message)
-            .with_detail(format!("Key (roname)=({name}) already exists.")));
+            .with_row_detail(format!("Key (roname)=({name}) already exists."), Redaction::SUPERUSERS_ONLY));
     }
     let id = (1..=MAX_ID).find(|id| origins.get(*id as usize - 1).is_none_or(|origin| origin.id != *id));
     let id = id.ok_or_else(|| exceeded("could not find free replication origin ID"))?;

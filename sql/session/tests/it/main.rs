@@ -13,6 +13,7 @@ mod paths;
 mod plan_cache;
 mod plans;
 mod recording;
+mod redaction;
 mod retries;
 mod scans;
 mod session;

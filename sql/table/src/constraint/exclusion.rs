@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     indexes::exclusions::key_list,
     planted::Planted,
     types::{Datum, FormatSettings, text},
@@ -237,8 +237,11 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             .each_ref()
             .map(|key| Vec::from_iter(key.values.iter().enumerate().map(format_key)).join(", "));
         let keys = key_list(catalog, table, index.id);
+        let detail = format!("Key ({keys})=({first}) conflicts with {other} ({keys})=({second}).");
+        let redaction = Redaction::for_table(table.id).with_redacted_detail("Key conflicts with existing key.");
+
         SqlError::new(SqlState::EXCLUSION_VIOLATION, format!("{message} \"{}\"", index.name))
-            .with_detail(format!("Key ({keys})=({first}) conflicts with {other} ({keys})=({second})."))
+            .with_row_detail(detail, redaction)
             .with_table(&table.schema, &table.name)
             .with_constraint(&index.name)
     }

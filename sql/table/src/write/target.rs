@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::{
     Table, TableDescriptor,
     descriptor::{CheckDescriptor, PRIMARY_INDEX},
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     name::quoted,
     types::{Datum, FormatSettings, text},
 };
@@ -191,11 +191,12 @@ impl Target {
         Err(error.unwrap_or_else(|| match violation {
             Violation::NotNull(at) if self.is_rewrite => contains_null(table, at),
             Violation::Check(name) if self.is_rewrite => violated_by_some_row(table, name),
-            Violation::NotNull(at) => not_null(table, &table.columns[at].name).with_detail(failing_row(table, row)),
+            Violation::NotNull(at) => not_null(table, &table.columns[at].name)
+                .with_row_detail(failing_row(table, row), Redaction::for_table(table.id)),
             Violation::Check(name) => {
                 let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
                 SqlError::new(SqlState::CHECK_VIOLATION, message)
-                    .with_detail(failing_row(table, row))
+                    .with_row_detail(failing_row(table, row), Redaction::for_table(table.id))
                     .with_table(&table.schema, &table.name)
                     .with_constraint(name)
             }
@@ -245,7 +246,8 @@ impl Target {
                     };
                     let values: Vec<String> = values.iter().zip(index.form().columns()).map(format_value).collect();
                     let detail = format!("Key ({})=({}) already exists.", labels.join(", "), values.join(", "));
-                    unique_violation_with_key(&self.table, &index.descriptor.name, &[]).with_detail(detail)
+                    unique_violation(&self.table, &index.descriptor.name)
+                        .with_row_detail(detail, Redaction::for_table(self.table.id))
                 }
                 Ok(values) => {
                     let positions = index.form().columns().iter().map(|(at, _)| *at);
@@ -296,7 +298,7 @@ pub fn not_null(table: &TableDescriptor, column: &str) -> SqlError {
 pub fn outside(table: &TableDescriptor, row: &[Datum]) -> SqlError {
     let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
     SqlError::new(SqlState::CHECK_VIOLATION, message)
-        .with_detail(failing_row(table, row))
+        .with_row_detail(failing_row(table, row), Redaction::for_table(table.id))
         .with_table(&table.schema, &table.name)
 }
 
@@ -347,7 +349,7 @@ fn unique_violation_with_key(table: &TableDescriptor, constraint: &str, values: 
     let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
     let values: Vec<String> = values.iter().map(|(at, value)| format_truncated(value, &table.columns[*at])).collect();
     let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
-    unique_violation(table, constraint).with_detail(detail)
+    unique_violation(table, constraint).with_row_detail(detail, Redaction::for_table(table.id))
 }
 
 fn unique_violation(table: &TableDescriptor, constraint: &str) -> SqlError {

@@ -13,7 +13,7 @@ use pg::{
 use crate::{
     define::{
         definer::Definer,
-        options::{duplicate, invalid_value},
+        options::{duplicate, duplicate_key_with_detail, invalid_value},
         writer::Writer,
     },
     deparse::literal,
@@ -45,7 +45,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateEnumStmt) -> Resu
             check_label(label, oid, definer.id)?;
             if labels.iter().any(|other| other.label == label) {
                 let detail = format!("Key (enumtypid, enumlabel)=({}, {label}) already exists.", first + 1);
-                return Err(crate::define::options::duplicate_key("pg_enum_typid_label_index").with_detail(detail));
+                return Err(duplicate_key_with_detail("pg_enum_typid_label_index", detail));
             }
         }
         labels.push(EnumLabel { oid, sort_order: number as f32, label: label.to_owned() });

@@ -3,7 +3,7 @@
 
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     types::{Datum, values},
 };
 use pg::{RowCheck, Value, WriteKind};
@@ -283,7 +283,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             && let Some(view) = self.failed_condition(check, row)?
         {
             let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
-            return Err(error.with_detail(self.failing_row(row)?));
+            return Err(error.with_row_detail(self.failing_row(row)?, Redaction::SUPERUSERS_ONLY));
         }
 
         let Some(returning) = &self.node.returning else { return Ok(()) };

@@ -21,6 +21,16 @@ impl Host for FunctionCall<'_, '_> {
     fn error(report: Report) -> Error {
         report_to_error(report)
     }
+    fn error_in_handler(report: Report, cause: &Error) -> Error {
+        let error = report_to_error(report);
+
+        // A handler that passes a DETAIL on must not thereby show its row values to a caller with fewer privileges.
+        let copies_detail = error.detail().zip(cause.detail()).is_some_and(|(new, old)| new.starts_with(old));
+        match pg::Redaction::of(cause) {
+            Some(redaction) if copies_detail => redaction.attach_to(error),
+            _ => error,
+        }
+    }
     fn report(error: &Error) -> Report {
         error_to_report(error)
     }

@@ -42,8 +42,9 @@ pub(in crate::routine) fn report_to_error(report: Report) -> Error {
 /// The inverse of [`report_to_error`].
 pub(in crate::routine) fn error_to_report(error: &Error) -> Report {
     let texts = [(Item::Detail, error.detail()), (Item::Hint, error.hint()), (Item::Stack, error.context())];
+    let names = OBJECTS.map(|(item, object)| (item, pg::error_object_name(error, object)));
     let mut report = Report::new(error.state().as_str(), error.message());
-    for (item, text) in texts.into_iter().chain(OBJECTS.map(|(item, object)| (item, error.object(object)))) {
+    for (item, text) in texts.into_iter().chain(names) {
         if let Some(text) = text {
             report = report.with(item, text);
         }

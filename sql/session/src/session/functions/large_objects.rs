@@ -3,7 +3,7 @@
 use analyzer::ddl::access::{AccessChange, ObjectName};
 use catalog::{
     access::{Class, denied, roles},
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     large_object::{self, LargeObjects, MAX_BYTES, Metadata, missing},
     role::acl::{self, Grantors, Privileges},
     types::Datum,
@@ -267,7 +267,7 @@ async fn create_large_object(
         SqlState::UNIQUE_VIOLATION,
         format!("duplicate key value violates unique constraint \"{INDEX}\""),
     )
-    .with_detail(format!("Key (oid)=({oid}) already exists."))
+    .with_row_detail(format!("Key (oid)=({oid}) already exists."), Redaction::SUPERUSERS_ONLY)
     .with_constraint(INDEX))
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState},
     foreign_key::{Action, names},
     types::Datum,
 };
@@ -149,11 +149,14 @@ impl ConstraintEnforcer<'_> {
     }
 }
 
-fn violation(child: &TableDescriptor, key: &ForeignKeyDescriptor, message: String, detail: String) -> SqlError {
-    SqlError::new(SqlState::FOREIGN_KEY_VIOLATION, message)
-        .with_detail(detail)
-        .with_table(&child.schema, &child.name)
-        .with_constraint(&key.name)
+fn violation(sqlstate: SqlState, message: String, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlError {
+    SqlError::new(sqlstate, message).with_table(&child.schema, &child.name).with_constraint(&key.name)
+}
+
+/// Adds the DETAIL "`shown_key` `problem`" to `error`. The key's values come from the table with the id `source`.
+fn with_key_detail(error: SqlError, source: u32, shown_key: &str, problem: &str) -> SqlError {
+    let redaction = Redaction::for_table(source).with_redacted_detail(format!("Key {problem}"));
+    error.with_row_detail(format!("{shown_key} {problem}"), redaction)
 }
 
 fn format_key(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> String {
@@ -171,12 +174,13 @@ pub fn orphan(
 ) -> SqlError {
     let message =
         format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
-    let detail = if values.iter().any(Datum::is_null) {
-        "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned()
-    } else {
-        format!("{} is not present in table \"{}\".", format_key(child, &key.columns, values), parent.name)
-    };
-    violation(child, key, message, detail)
+    let error = violation(SqlState::FOREIGN_KEY_VIOLATION, message, child, key);
+    if values.iter().any(Datum::is_null) {
+        return error.with_detail("MATCH FULL does not allow mixing of null and nonnull key values.");
+    }
+
+    let problem = format!("is not present in table \"{}\".", parent.name);
+    with_key_detail(error, child.id, &format_key(child, &key.columns, values), &problem)
 }
 
 /// Returns error 23001 for a removed key that a foreign key with RESTRICT references.
@@ -190,12 +194,10 @@ fn restricted(
         "update or delete on table \"{}\" violates RESTRICT setting of foreign key constraint \"{}\" on table \"{}\"",
         parent.name, key.name, child.name
     );
-    let detail =
-        format!("{} is referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
-    SqlError::new(SqlState::RESTRICT_VIOLATION, message)
-        .with_detail(detail)
-        .with_table(&child.schema, &child.name)
-        .with_constraint(&key.name)
+    let error = violation(SqlState::RESTRICT_VIOLATION, message, child, key);
+
+    let problem = format!("is referenced from table \"{}\".", child.name);
+    with_key_detail(error, key.parent, &format_key(parent, &key.referenced, values), &problem)
 }
 
 /// Returns error 23503 for a removed key that is still referenced.
@@ -209,7 +211,8 @@ pub fn referenced(
         "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
         parent.name, key.name, child.name
     );
-    let detail =
-        format!("{} is still referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
-    violation(child, key, message, detail)
+    let error = violation(SqlState::FOREIGN_KEY_VIOLATION, message, child, key);
+
+    let problem = format!("is still referenced from table \"{}\".", child.name);
+    with_key_detail(error, key.parent, &format_key(parent, &key.referenced, values), &problem)
 }
