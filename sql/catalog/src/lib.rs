@@ -76,4 +76,4 @@ pub use pg::Address;
 pub use role::{Role, Roles};
 pub use sequence::{Sequence, SequenceDescriptor};
 pub use snapshot::CatalogSnapshot;
-pub use store::{garbage, journal};
+pub use store::{garbage, journal, session_ref::SessionRef};

@@ -5,6 +5,7 @@
 //! | [`Gateway`] | the leased catalog; writes and publishes its new versions, and answers other gateways |
 //! | [`backend`], [`cancel`] | the part of a session that other sessions see, and cancelling it |
 //! | [`table_locks`], [`advisory`] | table locks and advisory locks across the cluster |
+//! | [`liveness`] | whether the session that holds a lock, a slot or an origin is still alive |
 //! | [`prepared`] | prepared transactions |
 //! | [`notify`], [`notification`] | LISTEN and NOTIFY |
 //! | [`sequence`] | the cached values of sequences |
@@ -20,6 +21,7 @@ pub mod backup_hold;
 pub mod cancel;
 pub mod config;
 pub mod garbage;
+pub mod liveness;
 pub mod login;
 pub mod notification;
 pub mod notify;
@@ -42,7 +44,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Database, LeasedCatalog,
+    CatalogSnapshot, Database, LeasedCatalog, SessionRef,
     changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
     journal::Version,
@@ -70,6 +72,7 @@ use self::{
     backend::{Backend, Backends},
     config::{ClientAccess, GatewayConfig, Startup},
     garbage::GarbageQueue,
+    liveness::SessionList,
     login::{LoginRequest, RequiredCredential},
     notify::Channels,
     prepared::PreparedTransactions,
@@ -298,6 +301,19 @@ impl Gateway {
         &self.backends
     }
 
+    /// Returns the reference by which stored records name this node's session with the process id `pid`.
+    pub fn session_ref(&self, pid: u32) -> SessionRef {
+        let store = self.config.client.local_store().unwrap_or_default();
+        SessionRef { gateway: self.id(), pid, store: store.0 }
+    }
+
+    /// Lists the sessions of this node only, which takes no request.
+    pub fn local_sessions(&self) -> SessionList {
+        let store = self.config.client.local_store().unwrap_or_default();
+        let response = GatewayResponse { gateway_id: self.id(), sessions: self.backends.list(), ..Default::default() };
+        SessionList::new(&self.config.client, vec![(store, response)])
+    }
+
     /// Returns the number of sessions.
     pub fn sessions(&self) -> usize {
         self.backends.len()
@@ -336,8 +352,7 @@ impl Gateway {
             SessionAdvisoryLocks::new(
                 self.config.clone(),
                 Arc::clone(catalog),
-                self.id(),
-                pid,
+                self.session_ref(pid),
                 namespace,
                 self.injected_bug,
             )

@@ -3,16 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use catalog::{Database, Object, error::SqlResult, subscription::origin_name};
+use catalog::{Database, Object, SessionRef, error::SqlResult, subscription::origin_name};
 use futures::{FutureExt, channel::oneshot, future::BoxFuture};
-use gateway::{Gateway, cancel::CancelToken, config::Startup, thread};
-use replication::{
-    slots::presence::is_silent,
-    subscription::{
-        self,
-        origin::{self, Holder, Origin},
-        state,
-    },
+use gateway::{Gateway, cancel::CancelToken, config::Startup, liveness::Patience, thread};
+use replication::subscription::{
+    self,
+    origin::{self, Origin},
+    state,
 };
 use session::{Session, SqlNode};
 
@@ -107,25 +104,20 @@ fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
 }
 
 /// Returns a subscription's origin and its former holder, if no session holds it and no pause is due.
-async fn find_free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Origin, Option<Holder>)>> {
+async fn find_free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Origin, Option<SessionRef>)>> {
     let txn = gateway.client().begin().await?;
     let Some(origin) = origin::find(&txn, &origin_name(object.id)).await? else { return Ok(None) };
     let former = origin.progress(&txn).await?.and_then(|progress| progress.holder);
-    // A session that has ended on another live node is left for that node to find, which needs no request.
-    let is_held = match former {
-        Some(holder) if holder.gateway == gateway.id() => {
-            gateway.backends().count(|backend| backend.pid == holder.pid) > 0
-        }
+
+    if let Some(holder) = former {
+        // A session that has ended on another live node is left for that node to find, so no node is asked.
+        let sessions = gateway.local_sessions();
         // The origin fences all commits of a former worker, so a silent node's lease need not have ended.
-        Some(holder) => {
-            gateway.config().pd.gateway_alive(holder.gateway).await?
-                && !is_silent(gateway.client(), holder.store).await?
+        if !sessions.liveness(holder, Patience::LeaseExpiryOrSilence).await?.is_gone() {
+            return Ok(None);
         }
-        None => false,
-    };
-    if is_held {
-        return Ok(None);
     }
+
     let failure = state::report(&txn, object.id).await?.failure.filter(|failure| failure.version == object.version);
     let is_pausing = failure.is_some_and(|failure| {
         let pause = if failure.is_transient { TRANSIENT_PAUSE } else { FAILURE_PAUSE };

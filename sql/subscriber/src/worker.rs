@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
-    Object,
+    Object, SessionRef,
     error::{SqlError, SqlResult, SqlState},
     object::properties::Subscription,
     subscription::origin_name,
@@ -18,7 +18,7 @@ use kv::Instant;
 use replication::{
     Lsn,
     subscription::{
-        origin::{Holder, Origin},
+        origin::Origin,
         publisher::Publisher,
         state::{self, Activity, Failure, Report, TablePhase, TableState},
         stream::{RemoteTransaction, Stream, status_update},
@@ -98,7 +98,7 @@ impl Worker {
 
     /// Takes the origin from its `former` holder, and works until an error or the session's termination. Does nothing
     /// if another node gets the origin first.
-    pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
+    pub async fn run(mut self, origin: Origin, former: Option<SessionRef>) {
         let client = self.session.gateway().client().clone();
         let holder = self.session.view().origin_holder();
         let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {

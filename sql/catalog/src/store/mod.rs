@@ -35,6 +35,7 @@ pub mod journal;
 pub mod past;
 pub mod prepared;
 pub mod sequence;
+pub(crate) mod session_ref;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};

@@ -1,48 +1,48 @@
 //! The replicated record of an advisory lock's holders, and a session's own hold counts. Pure logic, without I/O.
 //!
 //! ```text
-//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ shared u8 } …     deleted when it has no holder
+//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ store u64 BE ‖ shared u8 } …
 //! ```
+//!
+//! A lock without holders has no record.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use catalog::SessionRef;
 
 use super::Name;
 
 const VERSION: u8 = 1;
+/// The bytes of one holder in the record.
+const HOLDER_LEN: usize = 21;
 /// Maximum number of sessions that share one advisory lock. Each change rewrites the whole stored list of holders.
 pub const MAX_HOLDERS: usize = 10_000;
 
 /// A session that holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The id of the session's gateway. A node gets a new gateway id at each start.
-    pub gateway: u64,
-    /// The session's process id.
-    pub pid: u32,
+    /// The session, which may have ended without leaving the record.
+    pub session: SessionRef,
     /// Whether the lock is held in shared mode rather than exclusively.
     pub shared: bool,
 }
 
 impl Holder {
-    /// Returns whether both holders are the same session.
-    pub fn is(&self, other: &Holder) -> bool {
-        (self.gateway, self.pid) == (other.gateway, other.pid)
-    }
     /// Returns whether the holders conflict: they are different sessions, and at least one is exclusive.
     pub fn excludes(&self, other: &Holder) -> bool {
-        !(self.is(other) || (self.shared && other.shared))
+        !(self.session == other.session || (self.shared && other.shared))
     }
 }
 
 /// Encodes the list of sessions that hold an advisory lock, for storage.
 pub fn encode(holders: &[Holder]) -> Bytes {
-    let mut out = BytesMut::with_capacity(1 + holders.len() * 13);
+    let mut out = BytesMut::with_capacity(1 + holders.len() * HOLDER_LEN);
     out.put_u8(VERSION);
     for holder in holders {
-        out.put_u64(holder.gateway);
-        out.put_u32(holder.pid);
+        out.put_u64(holder.session.gateway);
+        out.put_u32(holder.session.pid);
+        out.put_u64(holder.session.store);
         out.put_u8(holder.shared.into());
     }
     out.freeze()
@@ -50,12 +50,13 @@ pub fn encode(holders: &[Holder]) -> Bytes {
 
 /// Decodes the stored list of sessions that hold an advisory lock; `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
-    if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(13) {
+    if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(HOLDER_LEN) {
         return None;
     }
-    let mut holders = Vec::with_capacity(record.len() / 13);
+    let mut holders = Vec::with_capacity(record.len() / HOLDER_LEN);
     while record.has_remaining() {
-        holders.push(Holder { gateway: record.get_u64(), pid: record.get_u32(), shared: record.get_u8() != 0 });
+        let session = SessionRef { gateway: record.get_u64(), pid: record.get_u32(), store: record.get_u64() };
+        holders.push(Holder { session, shared: record.get_u8() != 0 });
     }
     Some(holders)
 }
@@ -206,8 +207,10 @@ mod tests {
 
     #[test]
     fn records_come_back() {
-        let holders =
-            [Holder { gateway: 1, pid: 2, shared: true }, Holder { gateway: u64::MAX, pid: 3, shared: false }];
+        let holders = [
+            Holder { session: SessionRef { gateway: 1, pid: 2, store: 4 }, shared: true },
+            Holder { session: SessionRef { gateway: u64::MAX, pid: 3, store: 5 }, shared: false },
+        ];
         assert_eq!(decode(encode(&holders)).as_deref(), Some(&holders[..]));
         assert_eq!(decode(encode(&[])), Some(Vec::new()));
         for damaged in [&b""[..], b"\x02", b"\x01x"] {

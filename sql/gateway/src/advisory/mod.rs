@@ -29,7 +29,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
-    LeasedCatalog,
+    LeasedCatalog, SessionRef,
     error::{SqlError, SqlResult, SqlState},
     planted::{Planted, PlantedSlot},
 };
@@ -41,7 +41,10 @@ use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMo
 use parking_lot::Mutex;
 
 use self::holders::{HeldLocks, Holder, MAX_HOLDERS, decode, encode};
-use crate::config::GatewayConfig;
+use crate::{
+    config::GatewayConfig,
+    liveness::{Patience, SessionList},
+};
 
 pub use self::{holders::Scope, name::Name};
 
@@ -59,8 +62,7 @@ const LEAVE_ATTEMPTS: usize = 20;
 pub struct SessionAdvisoryLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
-    gateway_id: u64,
-    pid: u32,
+    session: SessionRef,
     /// The [`catalog::database::Database::advisory_namespace`] of the session's database.
     namespace: u32,
     injected_bug: PlantedSlot,
@@ -120,16 +122,14 @@ impl SessionAdvisoryLocks {
     pub(crate) fn new(
         config: GatewayConfig,
         catalog: Arc<LeasedCatalog>,
-        gateway: u64,
-        pid: u32,
+        session: SessionRef,
         namespace: u32,
         plant: PlantedSlot,
     ) -> Arc<Self> {
         Arc::new(SessionAdvisoryLocks {
             config,
             catalog,
-            gateway_id: gateway,
-            pid,
+            session,
             namespace,
             injected_bug: plant,
             paired_txns: PairedTxns::default(),
@@ -292,7 +292,7 @@ impl SessionAdvisoryLocks {
     }
 
     fn own_holder(&self, shared: bool) -> Holder {
-        Holder { gateway: self.gateway_id, pid: self.pid, shared }
+        Holder { session: self.session, shared }
     }
 
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
@@ -320,7 +320,7 @@ impl SessionAdvisoryLocks {
                 pause = (pause * 2).min(MAX_PAUSE);
                 continue;
             }
-            holders.retain(|holder| !holder.is(&me) && !dead.iter().any(|dead| dead.is(holder)));
+            holders.retain(|holder| holder.session != self.session && !dead.contains(holder));
             if holders.len() >= MAX_HOLDERS {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
@@ -338,13 +338,10 @@ impl SessionAdvisoryLocks {
         if holders.is_empty() {
             return Ok(dead);
         }
-        let gateways = self.config.client.gateways().await?;
+
+        let sessions = SessionList::fetch(&self.config.client).await?;
         for holder in holders {
-            let lives = match gateways.iter().find(|(_, gateway)| gateway.gateway_id == holder.gateway) {
-                Some((_, gateway)) => gateway.sessions.iter().any(|session| session.pid == holder.pid),
-                None => self.config.pd.gateway_alive(holder.gateway).await?,
-            };
-            if !lives {
+            if sessions.liveness(holder.session, Patience::LeaseExpiry).await?.is_gone() {
                 dead.push(*holder);
             }
         }
@@ -411,7 +408,7 @@ impl SessionAdvisoryLocks {
         for name in names {
             let mut holders = read_holders(&txn, &name.holders(self.namespace)).await?;
             let before = holders.len();
-            holders.retain(|holder| !holder.is(&me));
+            holders.retain(|holder| holder.session != self.session);
             if holders.len() < before {
                 holders.extend(shared.contains(name).then_some(me));
                 left.push((name.holders(self.namespace), holders));

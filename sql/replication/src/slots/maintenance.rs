@@ -4,14 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use catalog::{CatalogSnapshot, LeasedCatalog, error::SqlResult, store};
-use gateway::config::GatewayConfig;
+use gateway::{config::GatewayConfig, liveness::SessionList};
 use kv::Client;
 use proto::{Timestamp, version::Feature};
 
 use super::{
-    limits,
-    presence::{Presence, Sessions},
-    read_all,
+    holder_liveness, limits, read_all,
     record::{SERVICE_PREFIX, Slot},
     remove, set_safe_point, update,
 };
@@ -93,9 +91,9 @@ pub async fn purge(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<
     let slots = read_all(&txn).await?;
     let mut others = Vec::new();
     let has_temporary = slots.iter().any(|slot| slot.is_temporary);
-    let sessions = if has_temporary { Sessions::fetch(client).await? } else { Sessions::default() };
+    let sessions = if has_temporary { SessionList::fetch(client).await? } else { SessionList::new(client, Vec::new()) };
     for slot in slots {
-        let is_abandoned = slot.is_temporary && matches!(sessions.presence(&slot), Presence::Gone);
+        let is_abandoned = slot.is_temporary && holder_liveness(&slot, &sessions).await?.is_gone();
         // A database that `catalog` lacks may also be newer than `catalog`.
         let is_known = catalog.databases().any(|database| database.id == slot.database);
         let has_database = is_known || txn.get(&store::id_key(store::OBJECTS, slot.database)).await?.is_some();

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //!   record        the position, and the session that has last acquired the slot
-//!   presence      whether that session still has the slot; its own node knows
 //!   maintenance   moves each slot's service safe point after its position, and invalidates lost slots
 //! ```
 //!
@@ -17,7 +16,6 @@
 //! loses its slots after three seconds.
 
 pub mod maintenance;
-pub mod presence;
 pub mod record;
 
 use std::time::Duration;
@@ -27,14 +25,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     store::commit,
 };
-use gateway::setting_units::duration;
+use gateway::{
+    liveness::{Liveness, Patience, SessionList},
+    setting_units::duration,
+};
 use kv::{Client, ScanOptions, Txn};
 use proto::Timestamp;
 
-use self::{
-    presence::{Presence, Sessions},
-    record::{Slot, SlotLimits},
-};
+use self::record::{Slot, SlotLimits};
 
 /// The maximum number of slots in the cluster, which the setting `max_replication_slots` shows. Every gateway reads all
 /// of them every few seconds.
@@ -96,6 +94,16 @@ async fn read_all(txn: &Txn) -> SqlResult<Vec<Slot>> {
     Ok(slots)
 }
 
+/// Tells whether the recorded holder of `slot` still has it. Fetch `sessions` after reading the slot, because a session
+/// lists a slot before it becomes the holder.
+pub async fn holder_liveness<'a>(slot: &Slot, sessions: &'a SessionList) -> SqlResult<Liveness<'a>> {
+    let Some(holder) = slot.holder else { return Ok(Liveness::Gone) };
+    match sessions.liveness(holder.session, Patience::Silence).await? {
+        Liveness::Alive(session) if !session.slots.contains(&slot.name) => Ok(Liveness::Gone),
+        liveness => Ok(liveness),
+    }
+}
+
 /// Returns the slots of all databases in `catalog`, sorted by name.
 pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SlotStatus>> {
     let txn = client.begin().await?;
@@ -104,22 +112,26 @@ pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<V
     if slots.is_empty() {
         return Ok(Vec::new());
     }
-    let sessions = Sessions::fetch(client).await?;
+
+    let sessions = SessionList::fetch(client).await?;
     let limits = limits(client, catalog.roles()).await?;
-    let status = |slot: Slot| {
-        let database = catalog.databases().find(|database| database.id == slot.database)?.name;
-        let (active_pid, sender) = match sessions.presence(&slot) {
-            Presence::Gone if slot.is_temporary => return None,
-            Presence::Gone => (None, None),
-            Presence::Unknown => (slot.holder.map(|holder| holder.pid), None),
-            Presence::Present(session) => (Some(session.pid), session.sender.as_ref()),
+
+    let mut statuses = Vec::new();
+    for slot in slots {
+        let Some(database) = catalog.databases().find(|database| database.id == slot.database) else { continue };
+        let (active_pid, sender) = match holder_liveness(&slot, &sessions).await? {
+            Liveness::Gone if slot.is_temporary => continue,
+            Liveness::Gone => (None, None),
+            Liveness::Unknown => (slot.holder.map(|holder| holder.session.pid), None),
+            Liveness::Alive(session) => (Some(session.pid), session.sender.as_ref()),
         };
+
         let lag = record::age(slot.start().max(sender.and_then(record::idle_position).unwrap_or_default()), now);
         let name = slot.name.clone();
         let is_lost = slot.is_lost(now, limits);
-        Some(SlotStatus { name, database, active_pid, is_lost, lag, record: slot })
-    };
-    Ok(slots.into_iter().filter_map(status).collect())
+        statuses.push(SlotStatus { name, database: database.name, active_pid, is_lost, lag, record: slot });
+    }
+    Ok(statuses)
 }
 
 /// Commits `txn`, and returns `false` if it must be repeated. That includes an unknown outcome.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{
+    SessionRef,
     error::{SqlError, SqlResult, SqlState},
     store::{REPLICATION_SLOTS, corrupt},
 };
@@ -27,21 +28,15 @@ const MAX_NAME_BYTES: usize = 63;
 /// The name of a slot's service safe point is this prefix and the slot's id.
 pub(super) const SERVICE_PREFIX: &str = "slot/";
 
-/// The session that has last acquired a slot. It holds the slot only as long as its status lists the slot's name.
+/// One acquisition of a slot. The session holds the slot only as long as its status lists the slot's name.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Holder {
-    /// The store of the session's node.
-    #[prost(uint64, tag = "1")]
-    pub store: u64,
-    /// The id of the session's gateway, which is new at each start of the node.
-    #[prost(uint64, tag = "2")]
-    pub gateway: u64,
-    /// The session's process id, as `pg_replication_slots.active_pid` shows it.
-    #[prost(uint32, tag = "3")]
-    pub pid: u32,
+pub struct Acquisition {
+    /// The session that has acquired the slot.
+    #[prost(message, required, tag = "1")]
+    pub session: SessionRef,
     /// A timestamp that tells this acquisition from others of the same session.
-    #[prost(uint64, tag = "4")]
-    pub acquisition: u64,
+    #[prost(uint64, tag = "2")]
+    pub ts: u64,
 }
 
 /// The options of a reader that decide which changes it is sent.
@@ -85,7 +80,7 @@ pub struct Slot {
     pub idle_until: u64,
     /// The session that has acquired the slot and not released it. It may have died since.
     #[prost(message, optional, tag = "7")]
-    pub holder: Option<Holder>,
+    pub holder: Option<Acquisition>,
     /// When the slot was invalidated, in milliseconds since 1970 by PD's clock; 0 while it is valid.
     #[prost(uint64, tag = "8")]
     pub invalidated_ms: u64,
@@ -224,7 +219,7 @@ mod tests {
 
     #[test]
     fn records_come_back() {
-        let slot = Slot { name: "a".into(), id: 7, holder: Some(Holder::default()), ..Slot::default() };
+        let slot = Slot { name: "a".into(), id: 7, holder: Some(Acquisition::default()), ..Slot::default() };
         assert_eq!(Slot::from_record(&slot.to_record()).unwrap(), slot);
         assert!([&b""[..], b"\x02", b"\x01\xff"].iter().all(|damaged| Slot::from_record(damaged).is_err()));
     }

@@ -14,9 +14,11 @@
 
 use bytes::Bytes;
 use catalog::{
+    SessionRef,
     error::{Redaction, SqlError, SqlResult, SqlState},
     store::REPLICATION_ORIGINS,
 };
+use gateway::liveness::{Patience, is_alive};
 use kv::{Client, Txn};
 use prost::Message;
 
@@ -44,20 +46,6 @@ pub struct Origin {
     pub incarnation: u64,
 }
 
-/// A session that holds an origin.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Holder {
-    /// The id of the session's gateway.
-    #[prost(uint64, tag = "1")]
-    pub gateway: u64,
-    /// The session's process id, as `pg_backend_pid()` returns it.
-    #[prost(uint32, tag = "2")]
-    pub pid: u32,
-    /// The id of the store on the session's node; 0 if it has none.
-    #[prost(uint64, tag = "3")]
-    pub store: u64,
-}
-
 /// A row of `pg_replication_origin_status`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Progress {
@@ -72,20 +60,10 @@ pub struct Progress {
     pub local_lsn: u64,
     /// The last holder, unless it has released the origin. Its session may have ended.
     #[prost(message, optional, tag = "4")]
-    pub holder: Option<Holder>,
+    pub holder: Option<SessionRef>,
     /// The start of the timeline in which an operator has last set the position; see [`Client::timeline_start`].
     #[prost(uint64, tag = "5")]
     pub timeline_start: u64,
-}
-
-impl Holder {
-    /// Returns whether the session still exists. If its node does not answer, that node's catalog lease decides.
-    pub async fn is_alive(self, client: &Client) -> SqlResult<bool> {
-        match client.gateways().await?.iter().find(|(_, gateway)| gateway.gateway_id == self.gateway) {
-            Some((_, gateway)) => Ok(gateway.sessions.iter().any(|session| session.pid == self.pid)),
-            None => Ok(client.pd().gateway_alive(self.gateway).await?),
-        }
-    }
 }
 
 /// Returns all origins, ordered by id.
@@ -167,15 +145,15 @@ impl Origin {
     }
 
     /// Returns error 55006 for an origin that another session holds.
-    fn in_use_error(&self, holder: Holder) -> SqlError {
+    fn in_use_error(&self, holder: SessionRef) -> SqlError {
         let message = format!("replication origin with ID {} is already active for PID {}", self.id, holder.pid);
         SqlError::new(SqlState::OBJECT_IN_USE, message)
     }
 
     /// Returns the last holder, whose session has ended. Fails with 55006 if it has not.
-    pub async fn former_holder(&self, client: &Client) -> SqlResult<Option<Holder>> {
+    pub async fn former_holder(&self, client: &Client) -> SqlResult<Option<SessionRef>> {
         match self.newest_progress(client).await?.holder {
-            Some(holder) if holder.is_alive(client).await? => Err(self.in_use_error(holder)),
+            Some(holder) if is_alive(client, holder, Patience::LeaseExpiry).await? => Err(self.in_use_error(holder)),
             former => Ok(former),
         }
     }
@@ -185,7 +163,7 @@ impl Origin {
     pub async fn change(
         &self,
         client: &Client,
-        expected: Option<Holder>,
+        expected: Option<SessionRef>,
         change: impl FnOnce(&mut Progress),
     ) -> SqlResult<Progress> {
         let mut progress = Progress::default();
@@ -202,13 +180,13 @@ impl Origin {
     }
 
     /// Frees the origin. Fails with 55006 if another session has taken it from `holder`.
-    pub async fn release(&self, client: &Client, holder: Holder) -> SqlResult<()> {
+    pub async fn release(&self, client: &Client, holder: SessionRef) -> SqlResult<()> {
         self.change(client, Some(holder), |progress| progress.holder = None).await.map(drop)
     }
 
     /// Makes `txn` move the position forward to `remote`, unless it is there already. Fails with 55006 if `holder` no
     /// longer holds the origin.
-    pub async fn advance(&self, txn: &Txn, holder: Holder, remote: Lsn) -> SqlResult<()> {
+    pub async fn advance(&self, txn: &Txn, holder: SessionRef, remote: Lsn) -> SqlResult<()> {
         let mut progress = self.progress_or_default(records::lock(txn, &self.key(PROGRESS)).await?);
         if progress.holder != Some(holder) {
             let message = format!("replication origin \"{}\" was taken over by another session", self.name);

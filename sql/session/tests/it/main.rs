@@ -8,6 +8,7 @@ mod functions;
 mod indexes;
 mod integrity;
 mod key_plan_grammar;
+mod liveness;
 mod loads;
 mod paths;
 mod plan_cache;

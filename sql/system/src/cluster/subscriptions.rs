@@ -11,6 +11,7 @@ use catalog::{
     system_table::{SystemTable, int8, oid, text},
     types::Datum,
 };
+use gateway::liveness::{Patience, is_alive};
 use kv::{Client, Txn};
 use replication::{
     Lsn,
@@ -104,7 +105,7 @@ impl<'a> SubscriptionOverview<'a> {
     async fn pid(&self, client: &Client) -> SqlResult<Option<u32>> {
         let worker = self.progress.holder.filter(|holder| holder.pid == self.report.activity.pid);
         let Some(worker) = worker else { return Ok(None) };
-        Ok(worker.is_alive(client).await?.then_some(worker.pid))
+        Ok(is_alive(client, worker, Patience::LeaseExpiry).await?.then_some(worker.pid))
     }
 
     fn tables_copying(&self) -> usize {

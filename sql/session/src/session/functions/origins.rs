@@ -1,15 +1,16 @@
 //! The SQL functions of replication origins (PostgreSQL manual, 9.27.6).
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, SessionRef,
     error::{SqlError, SqlResult, SqlState},
     role::acl,
     types::Datum,
 };
+use gateway::liveness::{Patience, is_alive};
 use kv::Txn;
 use replication::{
     Lsn,
-    subscription::origin::{self, Holder, Origin, Progress},
+    subscription::origin::{self, Origin, Progress},
 };
 
 use crate::session::{SessionView, TransactionAccess, transaction::RoutineState};
@@ -62,9 +63,8 @@ impl RoutineState {
 
 impl SessionView<'_> {
     /// Identifies this session as the holder of an origin.
-    pub fn origin_holder(&self) -> Holder {
-        let store = self.gateway.client().local_store().unwrap_or_default().0;
-        Holder { gateway: self.gateway.id(), pid: self.backend.pid, store }
+    pub fn origin_holder(&self) -> SessionRef {
+        self.gateway.session_ref(self.backend.pid)
     }
 }
 
@@ -162,7 +162,7 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
     let origin = find_origin(access, name).await?;
     let client = access.gateway.client().clone();
     if let Some(holder) = origin.newest_progress(&client).await?.holder
-        && holder.is_alive(&client).await?
+        && is_alive(&client, holder, Patience::LeaseExpiry).await?
     {
         let message = format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
-    CatalogSnapshot, ObjectDescriptor,
+    CatalogSnapshot, ObjectDescriptor, SessionRef,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
     object::properties::Subscription,
@@ -14,6 +14,7 @@ use catalog::{
 };
 use ddl::{PendingDdl, replication::subscription::changed};
 use futures::future::BoxFuture;
+use gateway::liveness::{Patience, is_alive};
 use proto::{version::Feature, wire::SignalRequest};
 use replication::{
     Lsn,
@@ -276,12 +277,12 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
 }
 
 /// Ends the session that holds an origin, and makes `holder` hold it.
-async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: origin::Holder) -> SqlResult<()> {
+async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionRef) -> SqlResult<()> {
     let mut attempts_left = TAKEOVER_ATTEMPTS;
     loop {
         let former = origin.newest_progress(client).await?.holder;
         if let Some(former) = former.filter(|former| *former != holder)
-            && former.is_alive(client).await?
+            && is_alive(client, former, Patience::LeaseExpiry).await?
         {
             client.signal(SignalRequest { pid: former.pid, terminate: true, ..SignalRequest::default() }).await?;
         }

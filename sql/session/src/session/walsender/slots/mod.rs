@@ -14,6 +14,7 @@ use gateway::{
     Gateway,
     backend::{Backend, SlotClaim},
     cancel::StatementGuard,
+    liveness::{Liveness, SessionList},
     table_locks::TableLockRequest,
 };
 use kv::Txn;
@@ -22,8 +23,7 @@ use replication::{
     Lsn,
     slots::{
         self, PLUGIN, maintenance,
-        presence::{Presence, Sessions},
-        record::{Holder, Slot, check_name},
+        record::{Acquisition, Slot, check_name},
     },
 };
 
@@ -44,8 +44,8 @@ fn slot_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn slot_in_use_error(name: &str, holder: Option<Holder>) -> SqlError {
-    let pid = holder.unwrap_or_default().pid;
+fn slot_in_use_error(name: &str, holder: Option<Acquisition>) -> SqlError {
+    let pid = holder.unwrap_or_default().session.pid;
     SqlError::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active for PID {pid}"))
 }
 
@@ -156,9 +156,8 @@ impl SlotAccess {
     }
 
     /// Returns this session as the holder of a slot, from the timestamp `now` on.
-    fn slot_holder(&self, now: Timestamp) -> Holder {
-        let store = self.gateway.client().local_store().unwrap_or_default().0;
-        Holder { store, gateway: self.gateway.id(), pid: self.backend.pid, acquisition: now.0 }
+    fn slot_holder(&self, now: Timestamp) -> Acquisition {
+        Acquisition { session: self.gateway.session_ref(self.backend.pid), ts: now.0 }
     }
 
     fn check_new_slot(&self, name: &str, plugin: &str) -> SqlResult<()> {
@@ -212,18 +211,19 @@ impl SlotAccess {
             let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
             let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
             let new_holder = self.slot_holder(txn.start_ts());
-            let patience = match record.holder {
-                Some(holder) if (holder.gateway, holder.pid) != (new_holder.gateway, new_holder.pid) => {
-                    match Sessions::fetch(&client).await?.presence(&record) {
-                        Presence::Present(_) => Some(RELEASE_WAIT),
-                        Presence::Unknown => Some(FAILOVER_WAIT),
-                        Presence::Gone => None,
+            let max_wait = match record.holder {
+                Some(holder) if holder.session != new_holder.session => {
+                    let sessions = SessionList::fetch(&client).await?;
+                    match slots::holder_liveness(&record, &sessions).await? {
+                        Liveness::Alive(_) => Some(RELEASE_WAIT),
+                        Liveness::Unknown => Some(FAILOVER_WAIT),
+                        Liveness::Gone => None,
                     }
                 }
                 _ => None,
             };
-            match patience {
-                Some(patience) if !wait && clock.now().since(began) >= patience => {
+            match max_wait {
+                Some(max_wait) if !wait && clock.now().since(began) >= max_wait => {
                     return Err(slot_in_use_error(name, record.holder));
                 }
                 Some(_) => {}
