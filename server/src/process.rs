@@ -271,20 +271,13 @@ impl Server {
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         self.node.serve_gateway(gateway.clone());
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
-        let listener = Arc::clone(&self.sql_listener);
-        let is_serving = Box::new(move || listener.phase() == Phase::Serving);
-        self.tasks.run("subscriptions", subscriber::run(Arc::clone(&sql_node), is_serving));
-        for (name, jobs) in
-            [("row-level TTL", ttl::run(Arc::clone(&sql_node))), ("pg_cron", cron::run(Arc::clone(&sql_node)))]
-        {
-            let mut stopping = self.stopping.subscribe();
-            self.tasks.run(name, async move {
-                tokio::select! {
-                    () = jobs => {}
-                    _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
-                }
-            });
-        }
+
+        // Subscription workers end with the clients' sessions, so that they can still release their origins.
+        let mut phase = self.sql_listener.watch_phase();
+        let draining = Box::pin(async move { drop(phase.wait_for(|phase| *phase != Phase::Serving).await) });
+        self.tasks.run("subscriptions", subscriber::run(Arc::clone(&sql_node), draining));
+        self.tasks.run("row-level TTL", ttl::run(Arc::clone(&sql_node), Box::pin(self.wait_for_stop())));
+        self.tasks.run("pg_cron", cron::run(Arc::clone(&sql_node), Box::pin(self.wait_for_stop())));
 
         // Until then `flaredb.stores` would show this node with the addresses of its previous start, or with none.
         self.node.wait_for_first_heartbeat().await;
@@ -351,6 +344,12 @@ impl Server {
         self.stop();
         self.tasks.end_bulk().await;
         tracing::info!(address, "the node has stopped");
+    }
+
+    /// Returns a future that completes once [`Self::stop`] has been called.
+    fn wait_for_stop(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.subscribe();
+        async move { drop(stopping.wait_for(|is_stopping| *is_stopping).await) }
     }
 
     /// Closes the gRPC port and stops the store's threads, without waiting for sessions or moving leaderships.

@@ -1,10 +1,13 @@
-//! The scheduler's loop on one node. While `pg_cron` is not installed, it waits for a change of the catalog.
+//! Starts the cron jobs of one node. While `pg_cron` is not installed, it waits for a change of the catalog.
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use catalog::{CatalogSnapshot, error::SqlResult};
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use gateway::Gateway;
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{
+    Gateway,
+    supervisor::{JobHandle, JobState, Launcher, Round, supervise},
+};
 use pg::{Zone, extensions::pg_cron};
 use session::SqlNode;
 
@@ -52,60 +55,66 @@ fn scheduled_database(gateway: &Gateway) -> Option<String> {
     is_installed.then_some(database.name)
 }
 
-/// An action in progress, with the run that it may start.
-type Task = BoxFuture<'static, ()>;
+/// Runs this node's share of the jobs, until `stop` completes.
+pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    let gateway = Arc::clone(node.gateway());
+    supervise(gateway, Box::new(CronLauncher { node, actions: Vec::new() }), stop)
+}
 
-/// Runs this node's share of the jobs, until the future is dropped.
-pub fn run(node: Arc<SqlNode>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut tasks = FuturesUnordered::<Task>::new();
-        let mut tick = next_tasks(Arc::clone(&node)).boxed();
-        loop {
-            tokio::select! {
-                biased;
-                Some(()) = tasks.next() => {}
-                (new, limit) = &mut tick => {
-                    let room = limit.saturating_sub(tasks.len());
-                    tasks.extend(new.into_iter().take(room));
-                    tick = next_tasks(Arc::clone(&node)).boxed();
+struct CronLauncher {
+    node: Arc<SqlNode>,
+    /// The actions in progress, each with the run that it may start.
+    actions: Vec<JobHandle<()>>,
+}
+
+impl Launcher for CronLauncher {
+    fn name(&self) -> &'static str {
+        pg_cron::NAME
+    }
+
+    fn catalog_delay(&self) -> Duration {
+        PAUSE
+    }
+
+    fn launch(&mut self) -> BoxFuture<'_, Round> {
+        Box::pin(async move {
+            let Some(database) = scheduled_database(self.node.gateway()) else { return Round::idle() };
+            let tables = CronTables { node: Arc::clone(&self.node), database };
+            match self.start_next_second(tables).await {
+                Ok(round) => round,
+                Err(error) => {
+                    tracing::debug!(%error, "the cron jobs were not read");
+                    Round::repeat_after(PAUSE)
                 }
             }
-        }
-    })
-}
-
-/// Waits for the next second in which there may be work. Returns the work, and the most tasks that the node may have.
-async fn next_tasks(node: Arc<SqlNode>) -> (Vec<Task>, usize) {
-    let gateway = node.gateway();
-    if let Ok(catalog) = gateway.leased_catalog() {
-        let version = catalog.current_version();
-        match scheduled_database(gateway) {
-            Some(database) => match plan_next_second(CronTables { node: Arc::clone(&node), database }).await {
-                Ok(work) => return work,
-                Err(error) => tracing::debug!(%error, "the cron jobs were not read"),
-            },
-            None => {
-                catalog.reached(version + 1).await;
-            }
-        }
+        })
     }
-    gateway.config().clock.sleep(PAUSE).await;
-    (Vec::new(), 0)
 }
 
-async fn plan_next_second(tables: CronTables) -> SqlResult<(Vec<Task>, usize)> {
-    let gateway = tables.node.gateway();
-    let rest_ms = 1000 - tables.now_ms().await? % 1000;
-    gateway.config().clock.sleep(Duration::from_millis(rest_ms)).await;
-    gateway.check_connected()?;
-    let now = tables.now().await?;
-    let jobs = tables.jobs().await?;
-    let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
-    let actions = plan::plan(&jobs, now, &settings.zone, settings.max_running);
-    let task = |(job, action): (i64, Action)| -> Task {
-        AssertUnwindSafe(perform(tables.clone(), Arc::clone(&settings), job, action)).catch_unwind().map(drop).boxed()
-    };
-    Ok((actions.into_iter().map(task).collect(), settings.max_running + MAX_STATE_CHANGES))
+impl CronLauncher {
+    /// Waits for the next second of PD's clock, and starts the actions that are due in it.
+    async fn start_next_second(&mut self, tables: CronTables) -> SqlResult<Round> {
+        let gateway = tables.node.gateway();
+        let rest_ms = 1000 - tables.now_ms().await? % 1000;
+        gateway.config().clock.sleep(Duration::from_millis(rest_ms)).await;
+        gateway.check_connected()?;
+
+        let now = tables.now().await?;
+        let jobs = tables.jobs().await?;
+        let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
+        let plan = plan::plan(&jobs, now, &settings.zone, settings.max_running);
+
+        self.actions.retain_mut(|action| action.take_state() == JobState::Running);
+        let room = (settings.max_running + MAX_STATE_CHANGES).saturating_sub(self.actions.len());
+
+        // The next round does its own waiting.
+        let mut round = Round::repeat_after(Duration::ZERO);
+        for (job, action) in plan.into_iter().take(room) {
+            let performing = perform(tables.clone(), Arc::clone(&settings), job, action);
+            self.actions.push(round.start(performing.boxed()));
+        }
+        Ok(round)
+    }
 }
 
 async fn perform(tables: CronTables, settings: Arc<CronSettings>, job: i64, action: Action) {

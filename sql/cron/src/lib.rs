@@ -15,7 +15,7 @@
 //! | file | |
 //! | --- | --- |
 //! | `plan` | decides what to do in a second |
-//! | `launcher` | the loop of a node, which has no timer while the extension is not installed |
+//! | `launcher` | starts the actions of each second, and has no timer while the extension is not installed |
 //! | `run` | one run: its session and its lease |
 //! | `tables` | the statements on the extension's tables |
 

@@ -11,6 +11,7 @@
 //! | [`sequence`] | the cached values of sequences |
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
+//! | [`supervisor`] | the loop of background services, such as row-level TTL |
 //! | [`garbage`], [`backup_hold`] | deleting the data of dropped tables, once no backup needs it |
 //!
 //! Not here: statements, plans and sessions (`session`).
@@ -32,6 +33,7 @@ pub mod sequence;
 pub mod setting_units;
 pub mod split;
 pub mod statement_statistics;
+pub mod supervisor;
 pub mod table_locks;
 pub mod thread;
 mod writers;

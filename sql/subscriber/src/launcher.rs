@@ -3,9 +3,20 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use catalog::{Database, Object, SessionRef, error::SqlResult, subscription::origin_name};
+use catalog::{
+    Database, Object, SessionRef,
+    error::{SqlError, SqlResult},
+    subscription::origin_name,
+};
 use futures::{FutureExt, channel::oneshot, future::BoxFuture};
-use gateway::{Gateway, cancel::CancelToken, config::Startup, liveness::Patience, thread};
+use gateway::{
+    Gateway,
+    cancel::CancelToken,
+    config::Startup,
+    liveness::Patience,
+    supervisor::{Launcher, Round, supervise},
+    thread,
+};
 use replication::subscription::{
     self,
     origin::{self, Origin},
@@ -52,40 +63,68 @@ struct RunningWorker {
     exit_receiver: oneshot::Receiver<()>,
 }
 
-/// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
-/// While the node is cut off, it runs none.
-pub fn run(node: Arc<SqlNode>, is_serving: Box<dyn Fn() -> bool + Send>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let gateway = node.gateway();
-        let Ok(catalog) = gateway.leased_catalog().cloned() else { return };
-        let mut workers = BTreeMap::<u32, RunningWorker>::new();
-        loop {
-            let version = catalog.current_version();
-            let goes_on = is_serving();
-            let desired =
-                if goes_on && gateway.check_connected().is_ok() { enabled_subscriptions(gateway) } else { Vec::new() };
-            workers.retain(|_, worker| worker.exit_receiver.try_recv() == Ok(None));
-            for worker in workers.values().filter(|worker| !desired.contains(&worker.subscription)) {
-                worker.cancel.terminate(catalog::error::SqlError::terminated());
-            }
-            if !goes_on {
-                return;
-            }
-            for assignment in desired {
-                if workers.contains_key(&assignment.object.id) {
+/// Runs this node's share of the subscription workers. Terminates them and returns once `stop` completes. While the
+/// node is cut off, it runs none.
+pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    let gateway = Arc::clone(node.gateway());
+    supervise(gateway, Box::new(SubscriptionLauncher { node, workers: BTreeMap::new() }), stop)
+}
+
+/// Workers are tasks of their own, and not jobs of the supervisor, because a terminated worker must still release its
+/// origin.
+struct SubscriptionLauncher {
+    node: Arc<SqlNode>,
+    /// By the id of the subscription.
+    workers: BTreeMap<u32, RunningWorker>,
+}
+
+impl Launcher for SubscriptionLauncher {
+    fn name(&self) -> &'static str {
+        "subscriptions"
+    }
+
+    fn catalog_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn launch(&mut self) -> BoxFuture<'_, Round> {
+        Box::pin(async move {
+            let gateway = self.node.gateway();
+            let desired = if gateway.check_connected().is_ok() { enabled_subscriptions(gateway) } else { Vec::new() };
+            self.terminate_all_except(&desired);
+
+            for subscription in desired {
+                let id = subscription.object.id;
+                if self.workers.contains_key(&id) {
                     continue;
                 }
-                match try_start(&node, &assignment).await {
-                    Ok(started) => workers.extend(started.map(|worker| (assignment.object.id, worker))),
+                match try_start(&self.node, &subscription).await {
+                    Ok(Some(worker)) => {
+                        self.workers.insert(id, worker);
+                    }
+                    Ok(None) => {}
                     Err(error) => {
-                        tracing::info!(subscription = assignment.object.name, %error, "no worker was started")
+                        tracing::info!(subscription = subscription.object.name, %error, "no worker was started")
                     }
                 }
             }
-            let pause = gateway.config().clock.sleep(POLL);
-            futures::future::select(catalog.reached(version + 1).boxed(), pause).await;
+            Round::repeat_after(POLL)
+        })
+    }
+
+    fn stop(&mut self) {
+        self.terminate_all_except(&[]);
+    }
+}
+
+impl SubscriptionLauncher {
+    /// Forgets the workers that have ended, and terminates those whose subscription is not in `desired`.
+    fn terminate_all_except(&mut self, desired: &[EnabledSubscription]) {
+        self.workers.retain(|_, worker| worker.exit_receiver.try_recv() == Ok(None));
+        for worker in self.workers.values().filter(|worker| !desired.contains(&worker.subscription)) {
+            worker.cancel.terminate(SqlError::terminated());
         }
-    })
+    }
 }
 
 fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {

@@ -1,10 +1,13 @@
 //! Starts the TTL jobs of one node. While no table has TTL, it has no timer, and waits for a change of the catalog.
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use catalog::database;
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use gateway::Gateway;
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{
+    Gateway,
+    supervisor::{JobHandle, JobState, Launcher, Round, supervise},
+};
 use kv::{Instant, JobKind};
 use session::SqlNode;
 
@@ -34,48 +37,91 @@ impl JobSchedule {
     }
 }
 
-/// Runs this node's share of the TTL jobs, until the future is dropped. While the node is cut off, it starts none.
-pub fn run(node: Arc<SqlNode>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let gateway = node.gateway();
-        let clock = &node.gateway().config().clock;
-        let Ok(catalog) = gateway.leased_catalog() else { return };
-        let mut schedules = BTreeMap::new();
-        let mut known_version = None;
-        let mut jobs = FuturesUnordered::new();
-        let mut busy_tables = Vec::new();
-        loop {
-            let version = catalog.current_version();
-            let now = clock.now();
-            if known_version.replace(version) != Some(version) {
-                schedules = update_schedules(gateway, &schedules, now);
-            }
-            while jobs.len() < MAX_JOBS
-                && gateway.check_connected().is_ok()
-                && let Some((&id, schedule)) = (schedules.iter())
-                    .filter(|(id, schedule)| schedule.due_time() <= now && !busy_tables.contains(*id))
-                    .min_by_key(|(_, schedule)| schedule.due_time())
-            {
-                busy_tables.push(id);
-                let job = AssertUnwindSafe(try_job(&node, Arc::clone(&schedule.policy))).catch_unwind();
-                jobs.push(job.map(move |outcome| (id, outcome.unwrap_or(false))).boxed());
-            }
-            if schedules.is_empty() && jobs.is_empty() {
-                catalog.reached(version + 1).await;
-            }
-            tokio::select! {
-                biased;
-                Some((id, has_succeeded)) = jobs.next() => {
-                    busy_tables.retain(|other| *other != id);
-                    if let Some(schedule) = schedules.get_mut(&id) {
-                        schedule.since = clock.now();
-                        schedule.max_wait = if has_succeeded { Duration::MAX } else { MAX_RETRY_WAIT };
-                    }
+/// Runs this node's share of the TTL jobs, until `stop` completes. While the node is cut off, it starts none.
+pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    let gateway = Arc::clone(node.gateway());
+    let launcher = TtlLauncher { node, catalog_version: None, schedules: BTreeMap::new(), jobs: BTreeMap::new() };
+    supervise(gateway, Box::new(launcher), stop)
+}
+
+struct TtlLauncher {
+    node: Arc<SqlNode>,
+    /// The version of the catalog that `schedules` were made from.
+    catalog_version: Option<u64>,
+    /// By table id.
+    schedules: BTreeMap<u32, JobSchedule>,
+    /// The running jobs, by table id. Each returns whether it has succeeded on this node.
+    jobs: BTreeMap<u32, JobHandle<bool>>,
+}
+
+impl Launcher for TtlLauncher {
+    fn name(&self) -> &'static str {
+        "row-level TTL"
+    }
+
+    fn catalog_delay(&self) -> Duration {
+        TICK
+    }
+
+    fn launch(&mut self) -> BoxFuture<'_, Round> {
+        Box::pin(async move { self.start_due_jobs() })
+    }
+}
+
+impl TtlLauncher {
+    fn start_due_jobs(&mut self) -> Round {
+        let gateway = Arc::clone(self.node.gateway());
+        let now = gateway.config().clock.now();
+        self.reschedule_ended_jobs(now);
+
+        let version = gateway.leased_catalog().ok().map(|catalog| catalog.current_version());
+        if self.catalog_version != version {
+            self.schedules = update_schedules(&gateway, &self.schedules, now);
+            self.catalog_version = version;
+        }
+        if self.schedules.is_empty() {
+            return Round::idle();
+        }
+
+        let mut round = Round::repeat_after(TICK);
+        while self.jobs.len() < MAX_JOBS
+            && gateway.check_connected().is_ok()
+            && let Some((table, policy)) = self.most_overdue_table(now)
+        {
+            let job = try_job(Arc::clone(&self.node), policy);
+            self.jobs.insert(table, round.start(job.boxed()));
+        }
+        round
+    }
+
+    /// Forgets the jobs that have ended, and begins the wait for the next job of their tables.
+    fn reschedule_ended_jobs(&mut self, now: Instant) {
+        for (table, mut job) in std::mem::take(&mut self.jobs) {
+            let max_wait = match job.take_state() {
+                JobState::Running => {
+                    self.jobs.insert(table, job);
+                    continue;
                 }
-                () = clock.sleep(TICK) => {}
+                JobState::Finished(true) => Duration::MAX,
+                JobState::Finished(false) | JobState::Panicked => MAX_RETRY_WAIT,
+            };
+
+            if let Some(schedule) = self.schedules.get_mut(&table) {
+                schedule.since = now;
+                schedule.max_wait = max_wait;
             }
         }
-    })
+    }
+
+    /// Returns the id and the policy of the table whose job has been due for longest, and is not running.
+    fn most_overdue_table(&self, now: Instant) -> Option<(u32, Arc<TtlPolicy>)> {
+        let waiting_tables = self.schedules.iter().filter(|(table, _)| !self.jobs.contains_key(*table));
+        let (table, schedule) = waiting_tables.min_by_key(|(_, schedule)| schedule.due_time())?;
+        if schedule.due_time() > now {
+            return None;
+        }
+        Some((*table, Arc::clone(&schedule.policy)))
+    }
 }
 
 /// Returns a schedule for each table that has a policy, by table id. The waits in `old` go on.
@@ -97,10 +143,10 @@ fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: In
 }
 
 /// Runs a table's job, unless another node does or has lately done so. Returns whether it has succeeded on this node.
-async fn try_job(node: &Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
+async fn try_job(node: Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
     let client = node.gateway().client();
     let key = policy.table.rows().start;
     let Some(job) = client.start_exclusive_job(JobKind::ExpiredRows, key, policy.interval).await else { return false };
-    let result = job::run(node, &job, &policy).boxed().await;
+    let result = job::run(&node, &job, &policy).boxed().await;
     job.end(result).inspect_err(|error| tracing::warn!(table = policy.table.name, %error, "a TTL job failed")).is_ok()
 }

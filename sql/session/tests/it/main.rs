@@ -20,6 +20,7 @@ mod scans;
 mod session;
 mod sorted_writes;
 mod spill;
+mod supervisor;
 mod support;
 mod upgrade;
 mod write_paths;

@@ -1,0 +1,157 @@
+//! The loop of a node's background services: row-level TTL, `pg_cron` and subscriptions.
+//!
+//! ```text
+//!   round of the launcher ─► wait for a catalog change, the end of a job, or the round's pause ─► next round
+//! ```
+//!
+//! A [`Launcher`] decides what to start, and claims that work against other nodes. The supervisor runs the jobs, also
+//! during a round, so that they renew their leases while the launcher waits for the cluster. A panic ends only the job
+//! or the round in which it happens.
+
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use catalog::LeasedCatalog;
+use futures::{
+    FutureExt, StreamExt,
+    channel::oneshot,
+    future::{self, BoxFuture},
+    stream::FuturesUnordered,
+};
+use kv::Clock;
+
+use crate::Gateway;
+
+/// The pause after a round has panicked.
+const PANIC_PAUSE: Duration = Duration::from_secs(1);
+
+/// Starts one node's share of the work of a background service.
+pub trait Launcher: Send {
+    /// The service's name, for the log.
+    fn name(&self) -> &'static str;
+    /// How long after a change of the catalog the next round begins at the latest. A series of DDL causes at most one
+    /// round in this time.
+    fn catalog_delay(&self) -> Duration;
+    /// Runs one round. The future is dropped if the service stops meanwhile.
+    fn launch(&mut self) -> BoxFuture<'_, Round>;
+    /// Ends the work that the launcher has started other than by [`Round::start`]. No round follows.
+    fn stop(&mut self) {}
+}
+
+/// The result of a round: the jobs to start, and when the next round is due.
+pub struct Round {
+    jobs: Vec<BoxFuture<'static, ()>>,
+    pause: Option<Duration>,
+}
+
+impl Round {
+    /// The next round begins after `pause` at the latest.
+    pub fn repeat_after(pause: Duration) -> Self {
+        Round { jobs: Vec::new(), pause: Some(pause) }
+    }
+
+    /// The next round waits for a change of the catalog or the end of a job. So an unused service has no timer.
+    pub fn idle() -> Self {
+        Round { jobs: Vec::new(), pause: None }
+    }
+
+    /// Has `job` started when the round ends. It is dropped when the service stops, but not with its handle.
+    pub fn start<T: Send + 'static>(&mut self, job: BoxFuture<'static, T>) -> JobHandle<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.jobs.push(Box::pin(async move {
+            // The launcher may have lost interest in the result.
+            let _ = sender.send(job.await);
+        }));
+        JobHandle(receiver)
+    }
+}
+
+/// A launcher's view of a job that it has started.
+pub struct JobHandle<T>(oneshot::Receiver<T>);
+
+/// How far a job has come.
+#[derive(Debug, PartialEq, Eq)]
+pub enum JobState<T> {
+    /// The job has not ended yet.
+    Running,
+    /// The job has returned this result.
+    Finished(T),
+    /// The job has panicked, or the round that was to start it has.
+    Panicked,
+}
+
+impl<T> JobHandle<T> {
+    /// Returns the job's state. Drop the handle once that is no longer `Running`, because the result is taken out.
+    pub fn take_state(&mut self) -> JobState<T> {
+        match self.0.try_recv() {
+            Ok(None) => JobState::Running,
+            Ok(Some(result)) => JobState::Finished(result),
+            Err(oneshot::Canceled) => JobState::Panicked,
+        }
+    }
+}
+
+/// Runs the rounds and jobs of `launcher` until `stop` completes. Returns at once if the gateway has not started.
+pub fn supervise(
+    gateway: Arc<Gateway>,
+    mut launcher: Box<dyn Launcher>,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Ok(catalog) = gateway.leased_catalog() else { return };
+        tokio::select! {
+            biased;
+            () = stop => {}
+            () = run_rounds(&mut *launcher, catalog, &*gateway.config().clock) => {}
+        }
+        launcher.stop();
+    })
+}
+
+/// Never returns. Dropping the future drops the jobs.
+async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock: &dyn Clock) {
+    let service = launcher.name();
+    let catalog_delay = launcher.catalog_delay();
+    let mut jobs = FuturesUnordered::<BoxFuture<'static, ()>>::new();
+
+    loop {
+        // The version is read first, so that a change during the round causes another round.
+        let version = catalog.current_version();
+        let mut launching = AssertUnwindSafe(launcher.launch()).catch_unwind();
+        let outcome = loop {
+            tokio::select! {
+                biased;
+                Some(()) = jobs.next() => {}
+                outcome = &mut launching => break outcome.ok(),
+            }
+        };
+
+        let Round { jobs: new_jobs, pause } = outcome.unwrap_or_else(|| {
+            tracing::error!(service, "the launcher of a background service panicked");
+            Round::repeat_after(PANIC_PAUSE)
+        });
+        for job in new_jobs {
+            jobs.push(run_job(service, job).boxed());
+        }
+
+        let timer = match pause {
+            Some(pause) => clock.sleep(pause),
+            None => future::pending::<()>().boxed(),
+        };
+        let catalog_change = async {
+            catalog.reached(version + 1).await;
+            clock.sleep(catalog_delay).await;
+        };
+        tokio::select! {
+            biased;
+            Some(()) = jobs.next() => {}
+            () = timer => {}
+            () = catalog_change => {}
+        }
+    }
+}
+
+async fn run_job(service: &'static str, job: BoxFuture<'static, ()>) {
+    if AssertUnwindSafe(job).catch_unwind().await.is_err() {
+        tracing::error!(service, "a job of a background service panicked");
+    }
+}
