@@ -83,6 +83,7 @@ impl NativeCode {
     fn lookup(function: &catalog::Function) -> Self {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
+
         let is_alias = oids::object_of(function.oid).is_some() && function.language == oids::INTERNAL;
         let at = if is_alias {
             builtin::procs().iter().position(|row| row.lang == oids::INTERNAL && row.src == function.source)
@@ -92,6 +93,7 @@ impl NativeCode {
         let Some((row, slot)) = at.and_then(|at| builtin::procs().get(at).zip(BUILT_IN.get(at))) else {
             return NativeCode::default();
         };
+
         let code = *slot.get_or_init(|| NativeCode {
             kernel: match row.oid {
                 fast_path::jsonb::TO_JSONB => Some(fast_path::jsonb::to_jsonb),
@@ -128,6 +130,7 @@ impl Function {
         } else {
             sql_body(&row, &types, runtime)?
         };
+
         let of_collation = || Some(FastPath::Binary(collations::runtime::fast_path(function, *types.first()?)?));
         Ok(Function {
             result,
@@ -149,6 +152,7 @@ impl Function {
         let mut function = Function::new(call.oid, types, result, runtime)?;
         function.is_variadic = call.variadic;
         function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::is_ascii_neutral(call);
+
         // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
         // told about the keyword, so they would misread the array argument.
         if call.variadic
@@ -157,6 +161,7 @@ impl Function {
         {
             function.body = Implementation::Kernel(kernel);
         }
+
         if matches!(function.body, Implementation::SetKernel(_)) && function.row.outputs().count() > 1 {
             // A polymorphic output of a built-in function is an element of its first argument.
             let element = call.args.first().map_or(0, |first| tree::element_type(first.ty));
@@ -239,7 +244,8 @@ impl Function {
             }
             Implementation::Kernel(kernel) => {
                 let value = kernel(&self.call_info(runtime), arguments)?;
-                check_memory_for_copies(&value, runtime).map(|()| value)
+                check_memory_for_copies(&value, runtime)?;
+                Ok(value)
             }
             Implementation::Comparison(kernel) => {
                 let call = self.call_info(runtime);
@@ -305,6 +311,7 @@ impl Function {
             Implementation::SetKernel(kernel) => kernel(&self.call_info(runtime), arguments),
             Implementation::Missing => self.check_exists().map(|()| Vec::new()),
         };
+
         let value = |mut values: Vec<Value>| match &self.result_row {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
             None => values.pop().unwrap_or(Value::Null),

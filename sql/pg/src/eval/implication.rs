@@ -31,6 +31,7 @@ fn implies_by_constants(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) 
     let holds = |left: &Value, strategy: Strategy, right: &Value| {
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
     };
+
     Some(match (&premise.test, &claim.test) {
         (premise_test, Test::IsNull(is_null)) => {
             is_same(without_key(premise.subject), claim.subject)

@@ -72,6 +72,7 @@ impl RowShapes {
         /// A nested row is identified by the number `(place + 1) * PLACES + field number`. This constant exceeds the
         /// maximum number of fields in a row, so those numbers are distinct.
         const PLACES: u64 = 2048;
+
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
             Value::Record(row) => {
@@ -80,6 +81,7 @@ impl RowShapes {
                     Some(_) => {}
                     None => self.0.push((place, row.types.clone())),
                 }
+
                 let mut fields = (1..)
                     .zip(row.types.iter().zip(&row.values))
                     .filter(|(_, (field_type, _))| is_anonymous(**field_type));
@@ -108,10 +110,13 @@ pub struct RowField {
 /// equal. Also appends the type and offset of each field to `fields`, in comparison order.
 pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>) -> Result<()> {
     const END: u8 = 0;
+
     bytes.push(1 + u8::from(value.is_null()));
     match value {
         Value::Array(array) => {
-            array.values.iter().try_for_each(|item| row_fields(item.as_ref().unwrap_or(&Value::Null), bytes, fields))?
+            for item in &array.values {
+                row_fields(item.as_ref().unwrap_or(&Value::Null), bytes, fields)?;
+            }
         }
         Value::Record(row) => {
             for (column, (field_type, field)) in (1..).zip(row.types.iter().zip(&row.values)) {

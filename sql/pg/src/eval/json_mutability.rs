@@ -44,6 +44,7 @@ enum ItemKind {
 fn result_kind(chain: &[PathItem], current: ItemKind, call: &JsonExpr) -> Option<ItemKind> {
     use ItemKind::{AnyDatetime, NoDatetime, WithZone, WithoutZone};
     use PathOp::{Date, Datetime, Time, TimeTz, Timestamp, TimestampTz};
+
     let operand = |chain: &[PathItem]| result_kind(chain, current, call);
     chain.iter().try_fold(NoDatetime, |before, item| match item {
         PathItem::Current => Some(current),

@@ -19,6 +19,7 @@ impl Compiler<'_> {
         let keys = self.compile_all(subscript.bounds())?;
         let source = subscript.assign.as_ref().map(|source| self.compile(source)).transpose()?;
         let extract = Function::new(EXTRACT_PATH, vec![oid::JSONB, oid::TEXT_ARRAY], oid::JSONB, self.runtime)?;
+
         Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let keys = eval_all(&keys, scope)?;
@@ -82,21 +83,23 @@ impl PathAssignment<'_> {
     }
 
     fn set_in_array(&self, items: &[usize], key: &str, level: usize) -> Result<String> {
-        let place = level + 1;
+        let position = level + 1;
         let Some(index) = json_index(key) else {
-            let message = format!("path element at position {place} is not an integer: \"{key}\"");
+            let message = format!("path element at position {position} is not an integer: \"{key}\"");
             return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
         };
+
         let from_end = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
         let at = if index < 0 { items.len().checked_sub(from_end) } else { Some(from_end) };
         let at = at.ok_or_else(|| {
-            let message = format!("path element at position {place} is out of range: {index}");
+            let message = format!("path element at position {position} is out of range: {index}");
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         if at > MAX_ELEMENTS {
             let message = format!("the number of jsonb array elements exceeds the maximum allowed ({MAX_ELEMENTS})");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
+
         let new = self.set_in_element(items.get(at).copied(), level + 1)?;
         let mut parts = Vec::from_iter(items.iter().map(|at| self.tree.text(*at)));
         parts.resize(parts.len().max(at + 1), "null");

@@ -72,10 +72,12 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 /// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
+
     register_type(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
+
     // The bytes may be the bound of an index scan rather than a stored value, so they need not be valid for a domain or
     // for `cidr`. Decode them as the domain's base type or as `inet`, which accept more values.
     let base_oid = match crate::tree::base_type(type_oid) {
@@ -185,7 +187,9 @@ impl KeyEncoding {
             }
             Value::Range(range) => self.encode_range(range, out)?,
             Value::Multirange(ranges) => {
-                ranges.iter().try_for_each(|range| self.encode_range(range, out))?;
+                for range in ranges {
+                    self.encode_range(range, out)?;
+                }
                 out.push(END);
             }
             Value::TsVector(lexemes) => encode_tsvector(lexemes, out),
@@ -233,11 +237,13 @@ impl KeyEncoding {
             out.push(END);
             return Ok(());
         }
+
         out.extend([ITEM, (!has(RANGE_LB_INF)).into()]);
         if !has(RANGE_LB_INF) {
             self.write(&range.lower, out)?;
             out.push((!has(RANGE_LB_INC)).into());
         }
+
         out.push(has(RANGE_UB_INF).into());
         if !has(RANGE_UB_INF) {
             self.write(&range.upper, out)?;
@@ -298,6 +304,7 @@ fn encode_jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
         encode_length(count, out);
         out.push(is_real.into());
     };
+
     for token in tree.tokens() {
         match token {
             JsonToken::End { .. } => {}
@@ -342,6 +349,7 @@ fn encode_tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
     let stored_bytes = |item: &QueryItem| if let QueryItem::Operand { word, .. } = item { word.len() + 1 } else { 0 };
     encode_length(items.len(), out);
     encode_length(items.iter().map(stored_bytes).sum(), out);
+
     // The stack of operators whose operands are still being encoded. Each entry tells whether the operator's last
     // operand has begun, and holds its phrase distance.
     let mut open: Vec<(bool, u16)> = Vec::new();
@@ -379,15 +387,13 @@ mod tests {
             (oid::INET, "128.0.0.1/2", "2002010080000001"),
             (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
         ];
+
         for (type_oid, text, expected) in examples {
-            let key = stored_sort_key(
-                type_oid,
-                &crate::io::input(type_oid, -1, text, &crate::SessionSnapshot::default()).unwrap(),
-            )
-            .unwrap();
+            let value = io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap();
+            let key = stored_sort_key(type_oid, &value).unwrap();
+            let binary = io::send(type_oid, &value).unwrap();
+
             assert!(has_stored_sort_key(type_oid));
-            let binary =
-                io::send(type_oid, &io::input(type_oid, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
             assert_eq!(key_prefix(type_oid, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }

@@ -107,6 +107,7 @@ impl<'a> Predicate<'a> {
             reads_row(subject).then(|| Predicate { subject: without_relabeling(subject), class, test })
         };
         let truth = |subject, value| new(subject, oid::BOOL, Test::Compare(Strategy::Equal, value));
+
         match &condition.kind {
             ExprKind::NullTest(subject, is_null) if !is_row_type(subject.ty) => {
                 new(subject, order_class(subject.ty), Test::IsNull(*is_null))
@@ -126,11 +127,14 @@ impl<'a> Predicate<'a> {
                 new(subject, class, test).filter(|_| is_list)
             }
             _ if let Some((operator, left, right)) = Operator::of_call(condition) => {
-                let (operator, subject, value) = match reads_row(right) {
-                    true if reads_row(left) => return None,
-                    true => (operator.commuted()?, right, left),
-                    false => (operator, left, right),
+                let (operator, subject, value) = if !reads_row(right) {
+                    (operator, left, right)
+                } else if reads_row(left) {
+                    return None;
+                } else {
+                    (operator.commuted()?, right, left)
                 };
+
                 let (class, other) = operator.classes(subject.ty, value.ty);
                 let test = match operator.strategy {
                     Some(strategy) if class == other => Test::Compare(strategy, value),
@@ -140,10 +144,12 @@ impl<'a> Predicate<'a> {
                 new(subject, class, test)
             }
             _ if let Some(([name, commuted], left, right)) = super::class_terms::extension_call(condition) => {
-                match reads_row(right) {
-                    true if reads_row(left) => None,
-                    true => new(right, order_class(right.ty), Test::Operator(commuted, left)),
-                    false => new(left, order_class(left.ty), Test::Operator(name, right)),
+                if !reads_row(right) {
+                    new(left, order_class(left.ty), Test::Operator(name, right))
+                } else if reads_row(left) {
+                    None
+                } else {
+                    new(right, order_class(right.ty), Test::Operator(commuted, left))
                 }
             }
             ExprKind::Var(_) | ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) => {
@@ -159,9 +165,12 @@ impl<'a> Predicate<'a> {
         let mut values = Vec::new();
         for arm in arms {
             let Predicate { subject, class, test } = Self::of(arm, reads_row)?;
-            let first_subject = *first.get_or_insert((subject, class));
+            let (first_subject, first_class) = *first.get_or_insert((subject, class));
+            if first_class != class || !is_same(first_subject, subject) {
+                return None;
+            }
+
             match test {
-                _ if first_subject.1 != class || !is_same(first_subject.0, subject) => return None,
                 Test::Compare(Strategy::Equal, value) => values.push(value),
                 Test::OneOf(more) => values.extend(more),
                 _ => return None,

@@ -22,6 +22,7 @@ pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
 pub fn value_bytes(value: &Value) -> usize {
     /// The estimated size of an array's or row's header, and of one item of a `tsvector`, `tsquery` or `jsonpath`.
     const ITEM_BYTES: usize = 96;
+
     let range = |range: &Range| size_of::<Range>() + value_bytes(&range.lower) + value_bytes(&range.upper);
     match value {
         Value::Text(text) => text.capacity(),

@@ -67,6 +67,7 @@ impl SetCall {
             type_mod: -1,
         };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
+
         let width = (!is_scalar).then_some(columns.len());
         SetCall { program: LazyCompiledExpr::new(expr), column_count: width, is_in_from: true, checked_columns }
     }
@@ -86,6 +87,7 @@ impl SetCall {
             ExprKind::JsonTable(_) | ExprKind::XmlTable(_) => Ok(CompiledCall::Table(Scalar::new(expr.clone()))),
             _ => Ok(CompiledCall::Single(Scalar::new(expr.clone()))),
         })?;
+
         let source = match program {
             CompiledCall::Single(value) => ValueSource::Values(vec![value.eval(environment)?].into_iter()),
             CompiledCall::Table(rows) => match rows.eval(environment)? {
@@ -104,6 +106,7 @@ impl SetCall {
                 }
             }
         };
+
         let is_running = matches!(&source, ValueSource::Stream { stream: Some(stream), .. } if !stream.is_complete());
         Ok(SetRows {
             must_be_stored: self.is_in_from && is_running,
@@ -141,6 +144,7 @@ impl SetRows {
             }
             Some(value) => row.push(value),
         }
+
         if let Some(width) = self.column_count {
             row.resize(width, Value::Null);
         }
@@ -179,8 +183,9 @@ impl ValueSource {
         if let (overrides::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
             return Ok(ValueSource::Elements(std::mem::take(&mut array.values).into_iter()));
         }
-        if let (true, [Value::Text(text), rest @ ..]) =
-            (STRING_TO_TABLE.contains(&function.row.oid), &mut arguments[..])
+
+        if STRING_TO_TABLE.contains(&function.row.oid)
+            && let [Value::Text(text), rest @ ..] = &mut arguments[..]
         {
             let [delimiter, null] = [0, 1].map(|at| rest.get(at).and_then(Value::as_str).map(str::to_owned));
             let start = (!text.is_empty()).then_some(0);
@@ -191,6 +196,7 @@ impl ValueSource {
                 start,
             }));
         }
+
         if sizes::is_series(function.row.oid) && !function.skips(&arguments) {
             let integer = |at: usize| arguments.get(at).map_or(Some(1), Value::as_i64);
             if let (next, Some(last), Some(step @ (..=-1 | 1..))) = (integer(0), integer(1), integer(2)) {
@@ -205,6 +211,7 @@ impl ValueSource {
                 return Ok(ValueSource::Series { kernel, arguments: Some(arguments), batch: vec::IntoIter::default() });
             }
         }
+
         Ok(ValueSource::Values(function.call_set(&arguments, environment.runtime())?.into_iter()))
     }
 
@@ -228,10 +235,9 @@ impl ValueSource {
             ValueSource::Series { kernel, arguments, batch } => {
                 if let Some(mut rest) = arguments.take_if(|_| batch.len() == 0) {
                     let want = Some(SERIES_BATCH + 1);
-                    let mut rows = kernel(
-                        &Call { session: environment.runtime(), args: &[], ret: 0, variadic: false, want },
-                        &rest,
-                    )?;
+                    let call = Call { session: environment.runtime(), args: &[], ret: 0, variadic: false, want };
+                    let mut rows = kernel(&call, &rest)?;
+                    // The row beyond the batch becomes the start of the next call.
                     if rows.len() > SERIES_BATCH {
                         rest.splice(..1, rows.pop().unwrap_or_default());
                         *arguments = Some(rest);
@@ -270,6 +276,7 @@ impl StringToTableIter {
             }
             Some(_) => (rest, None),
         };
+
         self.start = behind.map(|behind| self.text.len() - behind.len());
         Some(if self.null_string.as_deref() == Some(field) { Value::Null } else { Value::text(field) })
     }

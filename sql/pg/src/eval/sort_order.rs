@@ -80,11 +80,13 @@ impl SortOrder {
             oid::NAME => oid::TEXT,
             _ => type_oid,
         };
+
         let operator =
             builtin::operators_named("=").find(|row| row.code == function && (row.can_hash || row.can_merge))?;
         if function >= FIRST_USER || family(operator.left) != family(operator.right) {
             return None;
         }
+
         match builtin::type_by_oid(operator.left)?.kind {
             // Exclude anonymous rows: their field types may differ, and the operator must then raise an error.
             b'p' => (base_type(left) == base_type(right) && left != oid::RECORD).then(|| SortOrder::ascending(left)),
@@ -129,6 +131,7 @@ impl SortOrder {
             bytes.push(if self.nulls_first { 0 } else { 2 });
             return Ok(());
         }
+
         if matches!(value, Value::Oid(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_))
         {
             // Encoding these values may look up user-defined types, so register the statement's types with the rupg
@@ -136,6 +139,7 @@ impl SortOrder {
             runtime.activate();
             crate::kernel::register_type(self.user_type);
         }
+
         bytes.push(1);
         let start = bytes.len();
         match (collator, self.encoding) {
@@ -150,8 +154,11 @@ impl SortOrder {
                 encoding.write(&collator.to_sort_key_value(value, TextComparison::Plain), bytes)?
             }
         }
+
         if self.descending {
-            bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+            for byte in &mut bytes[start..] {
+                *byte = !*byte;
+            }
         }
         Ok(())
     }
@@ -162,12 +169,14 @@ impl SortOrder {
             let precedes = Function::new(function, vec![operand_type; 2], oid::BOOL, runtime)?;
             return Ok(precedes.test(right, left, runtime)?.cmp(&precedes.test(left, right, runtime)?));
         }
+
         if self.encoding == KeyEncoding::Plain
             && self.collator.is_none()
             && let Some(order) = fast_path::compare(left, right)
         {
             return Ok(if self.descending { order.reverse() } else { order });
         }
+
         let mut first = Vec::new();
         let mut second = Vec::new();
         self.encode(left, runtime, &mut first)?;

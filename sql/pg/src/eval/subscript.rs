@@ -74,6 +74,7 @@ impl Subscripts<i32> {
             (Value::Bytea(bytes), Value::Bytea(point)) if !point.is_empty() => (bytes, point),
             _ => return Err(not_yet("an assignment to a character of a name")),
         };
+
         let refuse = |message| Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message);
         let [Some(at)] = self.upper[..] else { return Err(refuse("wrong number of array subscripts")) };
         let old = usize::try_from(at).ok().and_then(|at| bytes.chunks_exact_mut(new.len()).nth(at));
@@ -113,6 +114,7 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
     if upper.len() > array.dims.len() {
         return Array::empty();
     }
+
     let mut dims = Vec::new();
     let mut offsets = vec![0];
     for (at, dimension) in array.dims.iter().enumerate() {
@@ -123,10 +125,12 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
         if steps.is_empty() {
             return Array::empty();
         }
+
         dims.push(ArrayDim { len: (steps.end - steps.start) as i32, lower: 1 });
         offsets =
             offsets.into_iter().flat_map(|outer: i64| steps.clone().map(move |step| outer * length + step)).collect();
     }
+
     Array { dims, values: offsets.into_iter().map(|offset| array.values.get(offset as usize)?.clone()).collect() }
 }
 
@@ -147,29 +151,32 @@ impl Compiler<'_> {
                 crate::extensions::hstore::subscript(&values[0], &values[1], values.get(2))
             }));
         }
+
         let compile = |bounds: &Vec<Option<Expr>>| -> Result<Vec<Option<CompiledExpr>>> {
             bounds.iter().map(|bound| bound.as_ref().map(|bound| self.compile(bound)).transpose()).collect()
         };
         let bounds =
             Subscripts { upper: compile(&subscript.upper)?, lower: subscript.lower.as_ref().map(compile).transpose()? };
         let container = self.compile(&subscript.container)?;
+
         let Some(source) = &subscript.assign else {
             return Ok(CompiledExpr::computation(move |scope| {
                 let computed = container.compute(scope)?;
                 if container.read(&computed, scope)?.is_null() {
                     return Ok(Value::Null);
                 }
-                bounds
-                    .evaluate(scope)?
-                    .map_or(Ok(Value::Null), |bounds| bounds.fetch(container.read(&computed, scope)?))
+                let Some(bounds) = bounds.evaluate(scope)? else { return Ok(Value::Null) };
+                bounds.fetch(container.read(&computed, scope)?)
             }));
         };
+
         let is_fixed = matches!(
             crate::tree::base_type(subscript.container.ty),
             oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
         );
         let reads_old = reads_old_value(source);
         let source = self.compile(source)?;
+
         Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let Some(bounds) = bounds.evaluate(scope)? else {
@@ -178,6 +185,7 @@ impl Compiler<'_> {
                     "array subscript in assignment must not be null",
                 ));
             };
+
             let old = if reads_old { bounds.fetch(&container)? } else { Value::Null };
             let source = scope.with_placeholder(old, |scope| source.value(scope))?;
             match container {

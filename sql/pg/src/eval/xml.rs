@@ -26,6 +26,7 @@ impl Compiler<'_> {
         let named = self.compile_all(call.named.iter().map(|(_, value)| value))?;
         let others = self.compile_all(&call.args)?;
         let call = call.clone();
+
         Ok(CompiledExpr::computation(move |scope| {
             let named = eval_all(&named, scope)?;
             let others = eval_all(&others, scope)?;
@@ -42,6 +43,7 @@ impl Compiler<'_> {
         if table.namespaces.iter().any(|(prefix, _)| prefix.is_none()) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "DEFAULT namespace is not supported"));
         }
+
         let optional = |expr: &Option<Expr>| expr.as_ref().map(|expr| self.compile(expr)).transpose();
         let columns = table.columns.iter().map(|column| Ok((optional(&column.path)?, optional(&column.default)?)));
         let compiled = CompiledXmlTable {
@@ -62,6 +64,7 @@ fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: 
         let (type_oid, value) = kernel::to_printable(expr.ty, value, runtime);
         rupg_func::xml_value(type_oid, &value, is_content, runtime)
     };
+
     let named = call.named.iter().zip(named).filter(|(_, value)| !value.is_null());
     let named = named.map(|((name, expr), value)| Ok((name.as_str(), markup(expr, value, call.op == XmlOp::Forest)?)));
     let named = named.collect::<Result<Vec<_>>>()?;
@@ -69,6 +72,7 @@ fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: 
         let elements = named.iter().flat_map(|(name, text)| ["<", name, ">", text, "</", name, ">"]);
         return Ok(if named.is_empty() { Value::Null } else { Value::Text(elements.collect()) });
     };
+
     let contents = call.args.iter().zip(contents).filter(|(_, value)| !value.is_null());
     let contents = contents.map(|(expr, value)| markup(expr, value, true)).collect::<Result<Vec<_>>>()?;
     let attributes = Vec::from_iter(named.iter().map(|(name, text)| (*name, text.as_str())));
@@ -120,12 +124,14 @@ struct CompiledXmlTable {
 impl CompiledXmlTable {
     fn rows(&self, scope: &mut EvalScope<'_>) -> Result<Value> {
         let Value::Text(document) = self.document.value(scope)? else { return Ok(Value::Null) };
+
         let mut text = |operand: &CompiledExpr, description: &str| match operand.value(scope)? {
             Value::Text(text) => Ok(text),
             _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{description} must not be null"))),
         };
         let uris = self.uris.iter().map(|uri| text(uri, "namespace URI")).collect::<Result<Vec<_>>>()?;
         let row_path = text(&self.row_path, "row filter expression")?;
+
         let mut paths = Vec::new();
         for (column, (path, _)) in self.table.columns.iter().zip(&self.columns) {
             paths.push(match path {
@@ -139,10 +145,12 @@ impl CompiledXmlTable {
                 })?,
             });
         }
+
         let prefixes = self.table.namespaces.iter().filter_map(|(prefix, _)| prefix.as_deref());
         let namespaces = Vec::from_iter(prefixes.zip(uris.iter().map(String::as_str)));
         let types = Vec::from_iter(self.table.columns.iter().map(|column| column.ty));
         let paths = Vec::from_iter(paths.iter().zip(&types).map(|(path, ty)| (path.as_str(), tree::base_type(*ty))));
+
         let mut rows = Vec::new();
         for cells in xpath::table::rows(&document, &namespaces, &row_path, &paths)? {
             let number = i32::try_from(rows.len() + 1).map_err(|_| not_yet("XMLTABLE with so many rows"))?;
@@ -159,11 +167,13 @@ impl CompiledXmlTable {
             _ if column.is_ordinality => Value::Int4(number),
             (Some(text), _) => {
                 let value = kernel::input(column.ty, &text, column.typmod, scope.runtime())?;
-                check_domains(column.ty, &value, scope.runtime()).map(|()| value)?
+                check_domains(column.ty, &value, scope.runtime())?;
+                value
             }
             (None, Some(default)) => default.value(scope)?,
             (None, None) => Value::Null,
         };
+
         if column.not_null && value.is_null() {
             let message = format!("null is not allowed in column \"{}\"", column.name);
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));

@@ -25,10 +25,12 @@ fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if let (Value::Oid(left), Value::Oid(right)) = (left, right) {
         return Ok(Value::Oid(left.abs_diff(*right)));
     }
+
     let minus = builtin::operators_named("-").find(|row| row.left == *argument_type && row.right == *argument_type);
     let minus = minus
         .and_then(|row| rupg_func::kernel(row.code))
         .ok_or_else(|| invalid_parameter_error("the type has no distance"))?;
+
     if rupg_func::compare(*argument_type, left, *argument_type, right)?.is_lt() {
         minus(call, &[right.clone(), left.clone()])
     } else {

@@ -98,6 +98,7 @@ fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let types = vec![oid::TEXT; texts.len()];
     let missing = || Error::internal(format!("the function {name} has no body"));
     let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
+
     let is_ascii = rules_of(call) == LetterRules::Ascii;
     let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
     let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
@@ -109,6 +110,7 @@ fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     if regex_locale::takes_pattern(row.oid) {
         crate::parse::back_references::check(&arguments)?;
     }
+
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
         Some(rows) => Ok(make_array(rows(&call, &arguments)?.into_iter().flatten())),
         None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),

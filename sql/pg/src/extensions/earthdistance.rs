@@ -67,6 +67,7 @@ fn place(latitude: f64, longitude: f64) -> Result<Value> {
         let message = "value for domain earth violates check constraint \"on_surface\"";
         return Err(Error::new(SqlState::CHECK_VIOLATION, message));
     }
+
     let latitude = latitude * RADIANS_PER_DEGREE;
     let longitude = longitude * RADIANS_PER_DEGREE;
     let from_axis = RADIUS_METRES * latitude.cos();
@@ -81,8 +82,8 @@ fn point_angles(arguments: &[Value], at: usize) -> [f64; 2] {
 }
 
 fn haversine_miles([from_longitude, from_latitude]: [f64; 2], [to_longitude, to_latitude]: [f64; 2]) -> f64 {
-    let turn = (from_longitude - to_longitude).abs();
-    let east = (if turn > PI { TAU - turn } else { turn } / 2.0).sin();
+    let longitude_difference = (from_longitude - to_longitude).abs();
+    let east = (if longitude_difference > PI { TAU - longitude_difference } else { longitude_difference } / 2.0).sin();
     let north = ((from_latitude - to_latitude).abs() / 2.0).sin();
     let sine = (north * north + from_latitude.cos() * to_latitude.cos() * east * east).sqrt();
     2.0 * RADIUS_MILES * sine.clamp(0.0, 1.0).asin()

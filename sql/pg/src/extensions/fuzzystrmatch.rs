@@ -48,19 +48,21 @@ fn levenshtein(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3
         let message = format!("levenshtein argument exceeds maximum length of {MAX_CHARACTERS} characters");
         return Err(invalid_parameter_error(message));
     }
+
     // The cost of turning the current prefix of `from` into each prefix of `to`.
     let mut row: Vec<i32> = (0..=to.len() as i32).map(|count| count.saturating_mul(insertion)).collect();
     for (at, letter) in (1..).zip(&from) {
         let mut diagonal = row[0];
         row[0] = deletion.saturating_mul(at);
-        for (place, other) in (1..).zip(&to) {
+        for (column, other) in (1..).zip(&to) {
             let substituted = if letter == other { diagonal } else { diagonal.saturating_add(substitution) };
-            diagonal = row[place];
+            diagonal = row[column];
             let deleted = diagonal.saturating_add(deletion);
-            let inserted = row[place - 1].saturating_add(insertion);
-            row[place] = substituted.min(deleted).min(inserted);
+            let inserted = row[column - 1].saturating_add(insertion);
+            row[column] = substituted.min(deleted).min(inserted);
         }
     }
+
     let distance = row[to.len()];
     Ok(Value::Int4(match most.filter(|most| *most >= 0) {
         Some(most) if distance > most => most.saturating_add(1),
@@ -75,6 +77,7 @@ fn soundex(text: &str) -> String {
     let upper = text.to_ascii_uppercase();
     let Some(first) = upper.bytes().position(|letter| letter.is_ascii_uppercase()) else { return String::new() };
     let letters = &upper.as_bytes()[first..];
+
     let mut code = vec![letters[0]];
     for pair in letters.windows(2) {
         if code.len() == CODE {
@@ -84,6 +87,7 @@ fn soundex(text: &str) -> String {
             code.push(digit(pair[1]));
         }
     }
+
     code.resize(CODE, b'0');
     String::from_utf8(code).unwrap_or_default()
 }

@@ -140,15 +140,17 @@ impl Hstore {
             if first == '=' {
                 return Err(reader.syntax_error());
             }
+
             let key = reader.read_key_or_value('=')?;
             reader.skip_blanks();
             reader.expect('=')?;
             reader.expect('>')?;
+
             let is_quoted = reader.skip_blanks() == Some('"');
-            pairs.add(
-                key,
-                Some(reader.read_key_or_value(',')?).filter(|value| is_quoted || !value.eq_ignore_ascii_case("null")),
-            );
+            let value = reader.read_key_or_value(',')?;
+            let is_null = !is_quoted && value.eq_ignore_ascii_case("null");
+            pairs.add(key, (!is_null).then_some(value));
+
             if reader.skip_blanks().is_some() {
                 reader.expect(',')?;
             }
@@ -193,6 +195,7 @@ impl HstoreParser<'_> {
             if ends && !is_quoted && !word.is_empty() {
                 return Ok(word);
             }
+
             let letter = match self.rest.next() {
                 Some('"') if is_quoted => return Ok(word),
                 Some('\\') => self.rest.next(),
@@ -291,15 +294,16 @@ fn fetch_many(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn to_array_or_matrix(arguments: &[Value], in_rows: bool) -> Result<Value> {
-    let mut all = make_array(
+    let mut result = make_array(
         hstore_argument(arguments, 0)?.iter().flat_map(|(key, value)| [Value::text(key), text_or_null(value)]),
     );
-    if let (true, Value::Array(array)) = (in_rows, &mut all)
+    if in_rows
+        && let Value::Array(array) = &mut result
         && let [only] = array.dims[..]
     {
         array.dims = vec![ArrayDim { len: only.len / 2, ..only }, ArrayDim { len: 2, ..only }];
     }
-    Ok(all)
+    Ok(result)
 }
 
 fn array_shape_error(message: &str) -> Result<Value> {
@@ -346,6 +350,7 @@ fn to_json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> 
     let is_number = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte)) && rupg_types::json_in(text).is_ok()
     };
+
     let pair = |(key, value): (&str, Option<&str>)| {
         let value = match value {
             None => "null".to_owned(),
@@ -355,6 +360,7 @@ fn to_json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> 
         };
         format!("{}: {value}", quoted(key))
     };
+
     let object = format!("{{{}}}", hstore_argument(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
     Ok(Value::Text(if result_type == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
 }
@@ -369,6 +375,7 @@ fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<
         (_, Some(_)) => Record::new(columns.iter().map(|column| column.ty).collect(), vec![Value::Null; columns.len()]),
         _ => return Err(Error::new(SqlState::DATATYPE_MISMATCH, "first argument must be a rowtype")),
     };
+
     let field = |at: usize| match (columns.get(at), record.names.as_ref().and_then(|names| names.get(at))) {
         (Some(column), _) => (column.name.clone(), column.typmod),
         (None, name) => (name.cloned().unwrap_or_else(|| format!("f{}", at + 1)), -1),
@@ -381,11 +388,15 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (record, fields) = record_argument(call, arguments)?;
     let mut pairs = Hstore::default();
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let mut out = Vec::new();
         let (field_type, value) = crate::kernel::to_printable(*field_type, value, call.session);
-        let output =
-            (!value.is_null()).then(|| rupg_func::output(field_type, &value, call.session, &mut out)).transpose()?;
-        pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
+        if value.is_null() {
+            pairs.add(name, None);
+            continue;
+        }
+
+        let mut out = Vec::new();
+        rupg_func::output(field_type, &value, call.session, &mut out)?;
+        pairs.add(name, Some(String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.to_value())
 }

@@ -233,7 +233,7 @@ fn first_match(arguments: &[Value], paths_at: usize, condition: PathPredicate) -
     let paths = operand(paths_at)?;
     for other in operand(1 - paths_at)? {
         let find = |holds: &dyn Fn(&[&str]) -> bool| paths.iter().copied().find(|path| holds(&labels(path)));
-        let found = match condition {
+        let matching_path = match condition {
             PathPredicate::IsAncestor => find(&|path| labels(other).starts_with(path)),
             PathPredicate::IsDescendant => find(&|path| path.starts_with(&labels(other))),
             PathPredicate::MatchesPattern => {
@@ -241,7 +241,7 @@ fn first_match(arguments: &[Value], paths_at: usize, condition: PathPredicate) -
             }
             PathPredicate::MatchesText => TextQuery::parse(other).map(|query| find(&|path| query.matches(path)))?,
         };
-        if let Some(path) = found {
+        if let Some(path) = matching_path {
             return Ok(Value::text(path));
         }
     }

@@ -403,10 +403,12 @@ mod tests {
         };
         let text = "create extension if not exists \"uuid-ossp\" with schema s version '1.1'";
         assert_eq!(read(text), Some(Statement::Create(create)));
+
         let names = vec!["a".into(), "b".into()];
         let if_exists = true;
         let cascade = true;
         assert_eq!(read("drop extension if exists a, b cascade"), Some(Statement::Drop { names, if_exists, cascade }));
+
         assert_eq!(read("comment on extension a is null"), Some(Statement::Comment { name: "a".into(), text: None }));
         assert_eq!(read("alter extension a update"), Some(Statement::Update { name: "a".into(), version: None }));
         assert_eq!(read("drop table a"), None);

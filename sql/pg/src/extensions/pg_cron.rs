@@ -123,6 +123,7 @@ fn parse_field(field: &str, bounds: RangeInclusive<usize>, names: &[&str]) -> Op
         let by_name = names.iter().position(|name| name.eq_ignore_ascii_case(word)).map(|at| at + bounds.start());
         by_name.or_else(|| digits(word)).filter(|number| bounds.contains(number))
     };
+
     field.split(',').try_fold(0_u64, |set, item| {
         let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
         let range = match range.split_once('-') {
@@ -186,6 +187,7 @@ impl Schedule {
             }
             _ => calendar(text),
         };
+
         schedule.ok_or_else(|| {
             invalid_parameter_error(format!("invalid schedule: {text}"))
                 .with_hint("Write five fields, such as '30 3 * * 6', or from '1 second' to '59 seconds'.")
@@ -221,16 +223,17 @@ mod tests {
         let zone = crate::Zone::named(zone).unwrap();
         let is_first = |number: &i32| rupg_types::j2date(rupg_types::UNIX_EPOCH_JDATE + number) == (year, month, day);
         let start = i64::from((0..30_000).find(is_first).unwrap()) * 86_400;
+
         let mut fired_at = start - 1;
-        let mut all = Vec::new();
+        let mut firings = Vec::new();
         for minute in 0..days * MINUTES_PER_DAY {
             let now = start + minute * 60;
             if schedule.is_due(fired_at, fired_at.max(now - 300), now, |time| zone.offset_at(time)) {
                 fired_at = now;
-                all.push((minute / MINUTES_PER_DAY + 1, minute / 60 % 24, minute % 60));
+                firings.push((minute / MINUTES_PER_DAY + 1, minute / 60 % 24, minute % 60));
             }
         }
-        all
+        firings
     }
 
     #[test]

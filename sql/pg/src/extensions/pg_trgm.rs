@@ -105,20 +105,21 @@ pub(crate) fn session_threshold(session: &dyn Session, name: &str) -> Result<f32
 fn positioned_trigrams(text: &str, rules: LetterRules) -> Vec<PositionedTrigram> {
     let lower = rules.fold(text);
     let is_letter = |letter: char| letter.is_alphanumeric() && (letter.is_ascii() || rules != LetterRules::Ascii);
-    let mut all = Vec::new();
+
+    let mut trigrams = Vec::new();
     for word in lower.split(|letter: char| !is_letter(letter)).filter(|word| !word.is_empty()) {
         let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
-        let begin = all.len();
+        let begin = trigrams.len();
         let count = padded.len() - 2;
-        let one = |(at, letters): (usize, &[char])| PositionedTrigram {
+        let positioned = |(at, letters): (usize, &[char])| PositionedTrigram {
             trigram: trigram(letters),
             starts_word: at == 0,
             ends_word: at + 1 == count,
         };
-        all.extend(padded.windows(3).enumerate().map(one));
-        debug_assert_eq!(all.len(), begin + count);
+        trigrams.extend(padded.windows(3).enumerate().map(positioned));
+        debug_assert_eq!(trigrams.len(), begin + count);
     }
-    all
+    trigrams
 }
 
 fn trigram(letters: &[char]) -> Trigram {
@@ -203,10 +204,15 @@ impl<'a> TrigramWindow<'a> {
         let first = |placed: &PositionedTrigram| {
             text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default()
         };
-        let begin = strict.then_some(0);
-        let inside = vec![None; text.len()];
-        let same = text.iter().map(first).collect();
-        TrigramWindow { word, text, strict, start: begin, last_positions: inside, trigram_ids: same, counts: (0, 0) }
+        TrigramWindow {
+            word,
+            text,
+            strict,
+            start: strict.then_some(0),
+            last_positions: vec![None; text.len()],
+            trigram_ids: text.iter().map(first).collect(),
+            counts: (0, 0),
+        }
     }
 
     fn is_in_word(&self, at: usize) -> bool {
@@ -216,16 +222,18 @@ impl<'a> TrigramWindow<'a> {
     fn max_similarity(mut self) -> f32 {
         let mut greatest = 0.0f32;
         for end in 0..self.text.len() {
-            let is_wanted = self.is_in_word(end);
-            if self.start.is_some() || is_wanted {
+            let is_in_word = self.is_in_word(end);
+            if self.start.is_some() || is_in_word {
                 let last = &mut self.last_positions[self.trigram_ids[end]];
                 if last.is_none() {
                     self.counts.0 += 1;
-                    self.counts.1 += usize::from(is_wanted);
+                    self.counts.1 += usize::from(is_in_word);
                 }
                 *last = Some(end);
             }
-            if if self.strict { self.text[end].ends_word } else { is_wanted } {
+
+            let may_end_here = if self.strict { self.text[end].ends_word } else { is_in_word };
+            if may_end_here {
                 if self.start.is_none() {
                     self.start = Some(end);
                     self.counts.0 = 1;
@@ -240,22 +248,25 @@ impl<'a> TrigramWindow<'a> {
     /// similar to the searched word. Returns that similarity.
     fn shrink(&mut self, end: usize) -> f32 {
         let before = self.start.unwrap_or_default();
-        let alike = |(all, common): (usize, usize)| jaccard_index(common, self.word.len(), all);
+        let similarity_of = |(all, common): (usize, usize)| jaccard_index(common, self.word.len(), all);
         let mut counts = self.counts;
-        let mut best = (alike(self.counts), before, self.counts);
+        let mut best = (similarity_of(self.counts), before, self.counts);
+
         for begin in before..=end {
             if !self.strict || self.text[begin].starts_word {
-                let now = alike(counts);
-                if now > best.0 {
-                    best = (now, begin, counts);
+                let similarity = similarity_of(counts);
+                if similarity > best.0 {
+                    best = (similarity, begin, counts);
                 }
             }
+
             if self.last_positions[self.trigram_ids[begin]] == Some(begin) {
                 counts.0 -= 1;
                 counts.1 -= usize::from(self.is_in_word(begin));
             }
         }
-        let (alike, begin, counts) = best;
+
+        let (similarity, begin, counts) = best;
         for left in before..begin {
             let last = &mut self.last_positions[self.trigram_ids[left]];
             if *last == Some(left) {
@@ -264,7 +275,7 @@ impl<'a> TrigramWindow<'a> {
         }
         self.start = Some(begin);
         self.counts = counts;
-        alike
+        similarity
     }
 }
 
@@ -283,6 +294,7 @@ mod tests {
                 word_similarity(rules, &arguments, true, false),
             ]
         };
+
         assert_eq!(similarity_of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
         assert_eq!(similarity_of("", "a"), [0.0; 3]);
         let texts: Vec<String> = trigram_set("Cat 9é", LetterRules::Unicode).into_iter().map(format_trigram).collect();

@@ -86,7 +86,8 @@ fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
         mac.update(data);
         mac.finalize().into_bytes().to_vec()
     }
-    let by: fn(&[u8], &[u8]) -> Vec<u8> = match name.to_ascii_lowercase().as_str() {
+
+    let compute: fn(&[u8], &[u8]) -> Vec<u8> = match name.to_ascii_lowercase().as_str() {
         "md5" => of::<Hmac<Md5>>,
         "sha1" => of::<Hmac<Sha1>>,
         "sha224" => of::<Hmac<Sha224>>,
@@ -95,7 +96,7 @@ fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
         "sha512" => of::<Hmac<Sha512>>,
         _ => return Err(unknown_hash_error(name)),
     };
-    Ok(Value::Bytea(by(data, key)))
+    Ok(Value::Bytea(compute(data, key)))
 }
 
 fn gen_random_bytes(count: i32) -> Result<Value> {
@@ -129,6 +130,7 @@ fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
         "des" | "xdes" | "sha256crypt" | "sha512crypt" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
         _ => return Err(invalid_parameter_error("gen_salt: Unknown salt algorithm")),
     }
+
     // 0 means the default cost.
     let rounds = rounds.filter(|rounds| *rounds != 0).unwrap_or(usual);
     if !(least..=most).contains(&rounds) {
@@ -142,6 +144,7 @@ fn crypt(password: &str, salt: &str) -> Result<Value> {
     if let Some(setting) = salt.strip_prefix(md5_crypt::PREFIX) {
         return Ok(Value::Text(md5_crypt::hash(password.as_bytes(), setting)));
     }
+
     let mut parts = salt.split('$').skip(1);
     match parts.next() {
         Some("2a") => {}
@@ -149,12 +152,14 @@ fn crypt(password: &str, salt: &str) -> Result<Value> {
         None if salt.len() >= 2 => return Err(not_yet("crypt with a salt of the type des or xdes")),
         _ => return Err(invalid_parameter_error("invalid salt")),
     }
+
     let rounds = parts.next().filter(|rounds| rounds.len() == 2).and_then(|rounds| rounds.parse::<u32>().ok());
     let salt_text = parts.next().and_then(|rest| rest.get(..SALT));
     let bytes = salt_text
         .and_then(|salt_text| bcrypt_base64().decode(salt_text).ok())
         .and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
     let (Some(rounds), Some(bytes)) = (rounds, bytes) else { return Err(invalid_parameter_error("invalid salt")) };
+
     let hash = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid_parameter_error("invalid salt"))?;
     let hash = hash.format_for_version(bcrypt::Version::TwoA);
     Ok(Value::Text(hash))

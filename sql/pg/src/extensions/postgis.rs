@@ -196,6 +196,7 @@ pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
         (["box2d", "box3d"], (0, |value| convert(decode_box(value, false).map(|at| format::box_text(at, true))))),
         (["box3d", "box2d"], (0, |value| convert(decode_box(value, true).map(|at| format::box_text(at, false))))),
     ];
+
     let names = [type_name(from)?, type_name(to)?];
     CASTS.iter().find(|(between, _)| *between == names).map(|(_, cast)| cast)
 }

@@ -197,12 +197,14 @@ impl Precision {
         if !behind.is_empty() {
             return Err(malformed().with_detail("Junk after closing right brace."));
         }
+
         let element = |word: &str| match self.round(word.parse::<f32>().map_err(|_| malformed())?) {
             huge if huge.is_infinite() && word.contains(|letter: char| letter.is_ascii_digit()) => {
                 Err(self.overflow_error(word))
             }
             element => Ok(element),
         };
+
         if list.trim_ascii().is_empty() {
             Ok(Vec::new())
         } else {
@@ -221,6 +223,7 @@ impl Precision {
             let message = format!("{name} cannot have more than {MAX_DIMENSIONS} dimensions");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
+
         let mut out = Vec::with_capacity(elements.len() * ELEMENT_TEXT_BYTES);
         for element in elements {
             if !element.is_finite() {
@@ -233,9 +236,11 @@ impl Precision {
                 rupg_types::float4_out(*element, 1, &mut out);
                 return Err(self.overflow_error(&String::from_utf8_lossy(&out)));
             }
+
             out.push(if out.is_empty() { b'[' } else { b',' });
             push_element(rounded, &mut out);
         }
+
         out.push(b']');
         String::from_utf8(out).map_err(|_| Error::internal("a number is not ASCII"))
     }
@@ -291,6 +296,7 @@ fn array_elements(argument: &Value) -> Result<Vec<f32>> {
     if array.dims.len() > 1 {
         return Err(data_error("array must be 1-D"));
     }
+
     let element = |element: &Option<Value>| match element {
         Some(Value::Int4(number)) => Ok(*number as f32),
         Some(Value::Float4(number)) => Ok(*number),

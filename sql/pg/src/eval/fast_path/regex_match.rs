@@ -40,6 +40,7 @@ pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Opti
     if !subject.is_ascii() || pattern.len() > MAX_PATTERN_BYTES {
         return None;
     }
+
     PATTERNS.with_borrow_mut(|patterns| {
         let Some(cached) =
             patterns.iter_mut().find(|candidate| candidate.text == pattern && candidate.ignores_case == ignores_case)
@@ -48,6 +49,7 @@ pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Opti
             patterns.push_front(CachedPattern { text: pattern.to_owned(), ignores_case, use_count: 1, regex: None });
             return None;
         };
+
         cached.use_count = cached.use_count.saturating_add(1);
         if cached.use_count == USES_BEFORE_COMPILING {
             cached.regex = compile(pattern, ignores_case);
@@ -65,7 +67,7 @@ fn compile(pattern: &str, ignores_case: bool) -> Option<Regex> {
 /// Translates a pattern to the syntax of the crate `regex`. Returns `None` for unsupported syntax. Unbalanced
 /// parentheses are not detected here, because that crate rejects them.
 fn translate(pattern: &str) -> Option<String> {
-    let mut written = String::new();
+    let mut translation = String::new();
     let mut rest = pattern.as_bytes();
     let mut follows_atom = false;
     while let Some((&first, behind)) = rest.split_first() {
@@ -73,22 +75,23 @@ fn translate(pattern: &str) -> Option<String> {
         match first {
             b'*' | b'+' | b'?' | b'{' => {
                 let length = quantifier_length(whole).filter(|_| follows_atom)?;
-                written.extend(whole[..length].iter().copied().map(char::from));
+                translation.extend(whole[..length].iter().copied().map(char::from));
                 rest = whole[length..].strip_prefix(b"?").unwrap_or(&whole[length..]);
             }
             b'(' => {
                 rest = rest.strip_prefix(b"?:").unwrap_or(rest);
-                written += "(?:";
+                translation += "(?:";
             }
-            b')' | b'|' | b'^' | b'$' | b'.' => written.push(first.into()),
-            b'[' => rest = translate_bracket(rest, &mut written)?,
+            b')' | b'|' | b'^' | b'$' | b'.' => translation.push(first.into()),
+            b'[' => rest = translate_bracket(rest, &mut translation)?,
             _ => {
-                rest = translate_class_escape(whole, &mut written).or_else(|| translate_letter(whole, &mut written))?
+                rest = translate_class_escape(whole, &mut translation)
+                    .or_else(|| translate_letter(whole, &mut translation))?
             }
         }
         follows_atom = !b"*+?{(|^$".contains(&first);
     }
-    Some(written)
+    Some(translation)
 }
 
 /// Returns the length of the quantifier at the start of `text`. PostgreSQL allows bounds up to 255.
@@ -97,49 +100,52 @@ fn quantifier_length(text: &[u8]) -> Option<usize> {
     let bounds = str::from_utf8(&bounds[..bounds.iter().position(|byte| *byte == b'}')?]).ok()?;
     let number = |text: &str| text.parse::<u8>().ok().filter(|_| !text.starts_with('+'));
     let (least, most) = bounds.split_once(',').unwrap_or((bounds, ""));
-    (number(least)? <= if most.is_empty() { u8::MAX } else { number(most)? }).then_some(bounds.len() + 2)
+    let least = number(least)?;
+    let most = if most.is_empty() { u8::MAX } else { number(most)? };
+    (least <= most).then_some(bounds.len() + 2)
 }
 
 /// Translates a class escape such as `\d` at the start of `text`, and returns the rest.
-fn translate_class_escape<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+fn translate_class_escape<'t>(text: &'t [u8], translation: &mut String) -> Option<&'t [u8]> {
     let [b'\\', class @ (b'd' | b's' | b'w' | b'D' | b'S' | b'W'), rest @ ..] = text else { return None };
-    written.extend(['\\', char::from(*class)]);
+    translation.extend(['\\', char::from(*class)]);
     Some(rest)
 }
 
 /// Translates the literal character at the start of the pattern `text` to the syntax of the crate `regex`, and appends
-/// it to `written`. Returns the rest of the pattern.
-fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+/// it to `translation`. Returns the rest of the pattern.
+fn translate_letter<'t>(text: &'t [u8], translation: &mut String) -> Option<&'t [u8]> {
     let (letter, rest) = match text {
         [b'\\', letter, rest @ ..] if letter.is_ascii_punctuation() => (letter, rest),
         [letter, rest @ ..] if letter.is_ascii() && *letter != b'\\' => (letter, rest),
         _ => return None,
     };
-    write!(written, "\\x{letter:02x}").ok().map(|()| rest)
+    write!(translation, "\\x{letter:02x}").ok().map(|()| rest)
 }
 
-/// Translates a bracket expression such as `[a-z]` into `written`. `text` starts after the `[`, and the text after the
+/// Translates a bracket expression such as `[a-z]` into `translation`. `text` starts after the `[`, and the text after the
 /// `]` is returned. Returns `None` for unsupported syntax, such as a hyphen that is neither in a range nor last.
-fn translate_bracket<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+fn translate_bracket<'t>(text: &'t [u8], translation: &mut String) -> Option<&'t [u8]> {
     let mut rest = text.strip_prefix(b"^").unwrap_or(text);
-    *written += if rest.len() < text.len() { "[^" } else { "[" };
+    *translation += if rest.len() < text.len() { "[^" } else { "[" };
     let is_plain = |text: &[u8]| !matches!(text, [b'[' | b']', ..] | [b'-', ..]) || text.starts_with(b"-]");
     loop {
         if let Some(class) = rest.strip_prefix(b"[:") {
             let name = CLASSES.into_iter().find(|name| class.starts_with(name.as_bytes()))?;
             rest = class[name.len()..].strip_prefix(b":]")?;
-            written.extend(["[:", name, ":]"]);
-        } else if let Some(behind) = translate_class_escape(rest, written) {
+            translation.extend(["[:", name, ":]"]);
+        } else if let Some(behind) = translate_class_escape(rest, translation) {
             rest = behind;
         } else {
-            rest = translate_letter(Some(rest).filter(|text| is_plain(text))?, written)?;
+            rest = translate_letter(Some(rest).filter(|text| is_plain(text))?, translation)?;
             if let Some(end) = rest.strip_prefix(b"-").filter(|end| !matches!(end, [b'[' | b']' | b'-', ..])) {
-                written.push('-');
-                rest = translate_letter(end, written)?;
+                translation.push('-');
+                rest = translate_letter(end, translation)?;
             }
         }
+
         if let Some(behind) = rest.strip_prefix(b"]") {
-            written.push(']');
+            translation.push(']');
             return Some(behind);
         }
     }

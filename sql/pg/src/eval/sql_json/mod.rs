@@ -45,6 +45,7 @@ impl Compiler<'_> {
                 })
             }
         };
+
         let Some(cast) = &constructor.coercion else { return Ok(document) };
         let cast = self.compile(cast)?;
         Ok(CompiledExpr::computation(move |scope| {
@@ -78,6 +79,7 @@ fn construct(constructor: &JsonCtor, mut values: Vec<Value>, runtime: &Runtime<'
             value => Ok(value.unwrap_or(Value::Null)),
         };
     }
+
     runtime.activate();
     let mut items = Vec::with_capacity(values.len());
     for (at, (argument, value)) in constructor.args.iter().zip(values).enumerate() {
@@ -90,6 +92,7 @@ fn construct(constructor: &JsonCtor, mut values: Vec<Value>, runtime: &Runtime<'
             items.push((oid::JSON, Value::Text(text)));
         }
     }
+
     match (kind, &items[..]) {
         (JsonCtorKind::Object, _) => rupg_func::json_ctor_object(&items, is_jsonb, absent_on_null, unique, runtime),
         (JsonCtorKind::Scalar, [(type_oid, value)]) => rupg_func::json_ctor_scalar(*type_oid, value, is_jsonb, runtime),

@@ -109,6 +109,7 @@ impl QueryFunction {
                 Some((_, items)) => self.convert_items(&items, scope.runtime()),
             }
         };
+
         match (result, &self.on_error) {
             (Err(error), Some(value)) if is_conversion_error(&error) => {
                 self.fall_back("ON ERROR", &self.call.on_error, value, scope)
@@ -138,6 +139,7 @@ impl QueryFunction {
             result if behavior.expr.as_ref().is_some_and(is_cast) => result,
             result => return result,
         };
+
         converted.map_err(|error| {
             if self.on_error.is_none() || !is_conversion_error(&error) {
                 return error;
@@ -159,6 +161,7 @@ impl QueryFunction {
     /// Computes the result of JSON_VALUE, which goes through the text form of the item's SQL type.
     fn convert_scalar(&self, items: &[SqlJsonItem], runtime: &Runtime<'_>) -> Result<Value> {
         const NO_SCALAR: &str = "JSON path expression in JSON_VALUE must return single scalar item";
+
         let [item] = items else { return Err(self.error(SqlState::MORE_THAN_ONE_SQL_JSON_ITEM, NO_SCALAR)) };
         let text = match item {
             SqlJsonItem::Container(_) => return Err(self.error(SqlState::SQL_JSON_SCALAR_REQUIRED, NO_SCALAR)),
@@ -179,6 +182,7 @@ impl QueryFunction {
                 runtime.output(type_oid, value)?
             }
         };
+
         if self.call.io_coercion { self.convert_text(&text, runtime) } else { Ok(Value::Text(text)) }
     }
 
@@ -198,6 +202,7 @@ impl QueryFunction {
                     .with_hint("Use the WITH WRAPPER clause to wrap SQL/JSON items into an array."));
             }
         };
+
         if self.call.json_coercion { self.convert_document(&json, runtime) } else { Ok(Value::Text(json)) }
     }
 

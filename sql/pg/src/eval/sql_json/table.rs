@@ -24,11 +24,13 @@ impl Compiler<'_> {
         let columns = columns.map(Option::transpose).collect::<Result<Vec<_>>>()?;
         let plan = table.plan.clone();
         let types = Vec::from_iter(table.columns.iter().map(|column| column.ty));
+
         Ok(CompiledExpr::computation(move |scope| {
             let document = document.value(scope)?;
             if document.is_null() {
                 return Ok(Value::Null);
             }
+
             let variables = passing.variables(scope)?;
             let current = vec![Value::Null; columns.len()];
             let mut table =
@@ -61,26 +63,30 @@ impl RowCollector<'_> {
                 return self.add_rows(right, parent, scope);
             }
         };
+
         let operands = [parent.clone(), scan.path.clone()];
         let (_, items) =
             run_path(operands, &self.variables, scan.error_on_error, true, scope.runtime())?.unwrap_or_default();
+
         for (number, item) in (1..).zip(items) {
             scope.runtime().host().interrupted()?;
             let item = Value::Text(item.jsonb());
-            let count = self.rows.len();
             for at in scan.columns.clone() {
                 self.current[at] = match &self.columns[at] {
                     Some(column) => scope.with_placeholder(item.clone(), |scope| column.value(scope))?,
                     None => Value::Int4(number),
                 };
             }
+
+            let rows_before = self.rows.len();
             if let Some(nested) = &scan.child {
                 self.add_rows(nested, &item, scope)?;
             }
-            if self.rows.len() == count {
+            if self.rows.len() == rows_before {
                 self.add_current_row(scope)?;
             }
         }
+
         self.current[scan.columns.clone()].fill(Value::Null);
         Ok(())
     }

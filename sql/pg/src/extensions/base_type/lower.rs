@@ -76,6 +76,7 @@ fn lower_cast(expr: &mut Expr) -> Result<()> {
     let type_mod = expr.typmod;
     let is_string = |type_oid: u32| catalog::type_of(type_oid).is_some_and(|row| matches!(row.category, b'S' | b'X'));
     let is_modified = type_mod >= 0 && is_non_text_type(to);
+
     let inner = match &mut expr.kind {
         ExprKind::Const(value) if is_modified => {
             *value = forms::check_typmod(to, value.clone(), type_mod)?;
@@ -101,6 +102,7 @@ fn lower_cast(expr: &mut Expr) -> Result<()> {
         }
         _ => return Ok(()),
     };
+
     let arguments = vec![inner, Expr::constant(Value::Int4(type_mod), oid::INT4, -1, None)];
     expr.kind = HelperFunction::Cast.make_call(arguments, to).kind;
     Ok(())
@@ -197,6 +199,7 @@ fn lower_comparison(expr: &mut Expr) -> Result<()> {
     if !expr.children().into_iter().any(needs_key) {
         return Ok(());
     }
+
     let (function, args) = match &mut expr.kind {
         ExprKind::NullIf { args, .. } => (HelperFunction::NullIf, args),
         ExprKind::MinMax { greatest: true, args, .. } => (HelperFunction::Greatest, args),
@@ -219,6 +222,7 @@ fn lower_comparison(expr: &mut Expr) -> Result<()> {
         ExprKind::Agg(call) => return lower_aggregate(call),
         _ => return Ok(()),
     };
+
     expr.kind = function.make_call(std::mem::take(args), expr.ty).kind;
     Ok(())
 }
@@ -227,12 +231,19 @@ fn lower_call(function: &mut u32, args: &mut [Expr]) -> Result<()> {
     let name = builtin_name(*function);
     let operator = operator_name(*function);
     let Some(first) = args.first().map(|first| first.ty) else { return Ok(()) };
+
     if COMPARISONS.contains(&operator) || SEARCHES.contains(&name) {
         replace_with_keys(args);
-    } else if let (Some((citext, _)), true) = (find_through_domains(first), LIKES.contains(&operator)) {
-        args.iter_mut().for_each(|argument| convert_to_citext(argument, citext));
+    } else if let Some((citext, _)) = find_through_domains(first)
+        && LIKES.contains(&operator)
+    {
+        for argument in args.iter_mut() {
+            convert_to_citext(argument, citext);
+        }
         replace_with_keys(args);
-    } else if let (Some((citext, _)), true) = (find_through_domains(first), MATCHES.contains(&operator)) {
+    } else if let Some((citext, _)) = find_through_domains(first)
+        && MATCHES.contains(&operator)
+    {
         *function = if operator.starts_with('!') { DIFFERS_FOLDED } else { MATCHES_FOLDED };
         for argument in args {
             convert_to_citext(argument, citext);
@@ -261,13 +272,17 @@ fn lower_aggregate(call: &mut Aggref) -> Result<()> {
         replace_with_keys(&mut call.args);
         return Ok(());
     }
+
     for at in 0..call.args.len() {
         let mut items = call.order.iter_mut().chain(&mut call.distinct).filter(|item| item.target == at).peekable();
         if items.peek().is_some() && needs_key(&call.args[at]) {
-            items.for_each(|item| item.target = call.args.len());
+            for item in items {
+                item.target = call.args.len();
+            }
             call.args.push(extra_sort_key_expr(&call.args[at])?);
         }
     }
+
     lower_call(&mut call.oid, &mut call.args[..call.nargs])
 }
 
@@ -278,6 +293,7 @@ fn lower_sort_keys(query: &mut Query) -> Result<()> {
         if !sort_group_items(query).any(|item| item.target == at) {
             continue;
         }
+
         // Ignore implicit casts, such as those that a UNION adds to its branches' output columns. The query sorts
         // by the value before the cast.
         let sorted = query.targets[at].expr.strip_implicit();
@@ -287,10 +303,13 @@ fn lower_sort_keys(query: &mut Query) -> Result<()> {
         if !query.grouping.sets.is_empty() && query.grouping.keys.iter().any(|item| item.target == at) {
             return Err(not_yet(&format!("a grouping set over type {}", type_name(sorted.ty))));
         }
+
         let expr = extra_sort_key_expr(sorted)?;
-        let place = query.targets.len();
+        let key_position = query.targets.len();
         query.targets.push(Target { name: String::new(), expr, origin: None, junk: true });
-        sort_group_items(query).filter(|item| item.target == at).for_each(|item| item.target = place);
+        for item in sort_group_items(query).filter(|item| item.target == at) {
+            item.target = key_position;
+        }
     }
     Ok(())
 }
@@ -305,7 +324,8 @@ fn lower_set_operation(query: &mut Query) -> Result<()> {
         if !is_compared {
             continue;
         }
-        let place = op.columns.len();
+
+        let key_position = op.columns.len();
         let mut result_type = column_type;
         let collation = op.collations.get(at).copied().unwrap_or_default();
         for relation in &mut query.relations {
@@ -315,10 +335,13 @@ fn lower_set_operation(query: &mut Query) -> Result<()> {
                     "a set operation that mixes citext and text, or has grouping sets with a type of an extension",
                 ));
             }
+
             let expr = extra_sort_key_expr(&member.targets[at].expr)?;
             result_type = expr.ty;
-            member.targets.insert(place, Target { name: String::new(), expr, origin: None, junk: false });
-            sort_group_items(member).filter(|item| item.target >= place).for_each(|item| item.target += 1);
+            member.targets.insert(key_position, Target { name: String::new(), expr, origin: None, junk: false });
+            for item in sort_group_items(member).filter(|item| item.target >= key_position) {
+                item.target += 1;
+            }
             relation.columns.push(Column {
                 name: String::new(),
                 ty: result_type,
@@ -327,10 +350,13 @@ fn lower_set_operation(query: &mut Query) -> Result<()> {
                 not_null: false,
             });
         }
+
         each_set_operation(op, &mut |op| {
             op.columns.push((result_type, -1));
             op.collations.push(collation);
-            op.groups.iter_mut().filter(|item| item.target == at).for_each(|item| item.target = place);
+            for item in op.groups.iter_mut().filter(|item| item.target == at) {
+                item.target = key_position;
+            }
         });
     }
     Ok(())

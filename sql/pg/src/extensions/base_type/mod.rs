@@ -30,6 +30,7 @@ pub fn definition(catalog: &dyn Catalog, id: u32, namespace: u32, name: &str) ->
     let array = oids::oid_of_relation(id);
     let text = catalog::type_of(rupg_types::oid::TEXT)?;
     let mut row = Type { array, functions: text.functions, ..Type::new(array + 1, namespace, name, TypeKind::Base) };
+
     if base.is_text {
         row.category = text.category;
         row.collation = collation::DEFAULT;
@@ -42,12 +43,16 @@ pub fn definition(catalog: &dyn Catalog, id: u32, namespace: u32, name: &str) ->
         row.functions.modifier_input = bit.modifier_input;
         row.functions.modifier_output = bit.modifier_output;
     }
+
     let rules = LetterRules::of_collation(catalog.default_collation().rules);
     kernel::base_type::install(row.oid, super::citext::variant_for_rules(base, rules));
+
     let mut definition = Definition::new(id);
     let operators = extension_types::operators(&row);
     definition.push_with_array(row);
-    operators.into_iter().for_each(|operator| definition.push(operator));
+    for operator in operators {
+        definition.push(operator);
+    }
     Some(definition)
 }
 

@@ -191,16 +191,18 @@ fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     else {
         return Ok(Value::Null);
     };
-    let sought = argument_sort_key(call, arguments, 1)?;
-    let sought_type = key_type(argument_type(call, 1));
+
+    let needle = argument_sort_key(call, arguments, 1)?;
+    let needle_type = key_type(argument_type(call, 1));
     let new = arguments.get(2).map(|new| Some(new.clone()).filter(|new| !new.is_null()));
     for (old, key) in std::mem::take(&mut array.values).into_iter().zip(keys.values) {
-        let is_sought = match key {
-            Some(key) => !sought.is_null() && rupg_func::compare(sought_type, &key, sought_type, &sought)?.is_eq(),
-            None => sought.is_null(),
+        let is_match = match key {
+            Some(key) => !needle.is_null() && rupg_func::compare(needle_type, &key, needle_type, &needle)?.is_eq(),
+            None => needle.is_null(),
         };
-        array.values.extend(if is_sought { new.clone() } else { Some(old) });
+        array.values.extend(if is_match { new.clone() } else { Some(old) });
     }
+
     match array.dims.as_mut_slice() {
         [_, _, ..] if new.is_none() => return Err(not_yet("array_remove of an array with several dimensions")),
         [_] if array.values.is_empty() => *array = Array::empty(),

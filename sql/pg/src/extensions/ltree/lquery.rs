@@ -72,6 +72,7 @@ impl<'a> PatternLevel<'a> {
                 item.alternatives.push(scanner.read_label_pattern()?);
             }
         }
+
         if scanner.accept('{') {
             let low = parse_repeat_bound(scanner, "Low")?;
             let has_comma = scanner.accept(',');
@@ -81,12 +82,14 @@ impl<'a> PatternLevel<'a> {
             } else {
                 Some(low.ok_or_else(|| scanner.syntax_error())?)
             };
+
             let low = low.unwrap_or(0);
             let high = high.unwrap_or(MAX_LEVELS);
             if low > high {
                 let detail = format!("Low limit ({low}) is greater than high limit ({high}), at character {position}.");
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
             }
+
             scanner.expect('}')?;
             item.quantifier = Some((low, high));
         }
@@ -111,11 +114,9 @@ impl<'a> PatternLevel<'a> {
             Some((low, MAX_LEVELS)) => format!("{{{low},}}"),
             Some((low, high)) => format!("{{{low},{high}}}"),
         };
-        format!(
-            "{}{}{count}",
-            if self.is_negated { "!" } else { "" },
-            if words.is_empty() { "*" } else { words.as_str() }
-        )
+        let negation = if self.is_negated { "!" } else { "" };
+        let labels = if words.is_empty() { "*" } else { words.as_str() };
+        format!("{negation}{labels}{count}")
     }
 }
 

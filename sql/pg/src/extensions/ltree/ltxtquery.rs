@@ -26,6 +26,7 @@ fn syntax_error(message: &str) -> Error {
 /// The type's input function: validates a query, and returns its output form.
 pub(super) fn input(text: &str) -> Result<String> {
     let query = TextQuery::parse(text)?;
+
     let mut stack: Vec<(String, &Term<'_>)> = Vec::new();
     for term in &query.0 {
         let mut operand = || match (stack.pop(), term) {
@@ -43,6 +44,7 @@ pub(super) fn input(text: &str) -> Result<String> {
         };
         stack.push((text, term));
     }
+
     Ok(stack.pop().map(|(text, _)| text).unwrap_or_default())
 }
 

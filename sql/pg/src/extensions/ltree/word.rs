@@ -35,14 +35,16 @@ impl LabelPattern<'_> {
         fn parts(text: &str) -> impl Iterator<Item = &str> {
             text.split('_').filter(|part| !part.is_empty())
         }
-        let is_like = |candidate: &str, found: &str| {
+
+        let is_like = |candidate: &str, label_part: &str| {
             let fold = |letter: char| if self.ignores_case { fold_letter(letter) } else { letter };
-            let mut found = found.chars().map(fold);
-            candidate.chars().all(|letter| found.next() == Some(fold(letter)))
-                && (self.is_prefix || found.next().is_none())
+            let mut label_part = label_part.chars().map(fold);
+            candidate.chars().all(|letter| label_part.next() == Some(fold(letter)))
+                && (self.is_prefix || label_part.next().is_none())
         };
+
         if self.by_parts {
-            parts(self.text).all(|part| parts(label).any(|found| is_like(part, found)))
+            parts(self.text).all(|part| parts(label).any(|label_part| is_like(part, label_part)))
         } else {
             is_like(self.text, label)
         }

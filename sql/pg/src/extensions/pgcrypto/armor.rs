@@ -24,6 +24,7 @@ fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&
     if parts.dims.len() > 1 {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
     }
+
     let checked = |part: &'a Option<Value>| match part.as_ref().and_then(Value::as_str) {
         None => Err(Error::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -50,6 +51,7 @@ pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
     if keys.len() != values.len() {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
     }
+
     let data = bytes_argument(arguments, 0);
     let mut lines = vec!["-----BEGIN PGP MESSAGE-----".to_owned()];
     lines.extend(keys.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));

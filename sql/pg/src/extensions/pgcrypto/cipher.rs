@@ -118,11 +118,12 @@ impl Cipher {
 }
 
 /// Splits `algorithm[-mode][/pad:padding]` into the name in lower case, and whether PKCS padding applies.
-fn parse_cipher_spec(written: &str) -> Result<(String, bool)> {
-    let refused = |reason: &str| invalid_parameter_error(format!("Cannot use \"{written}\": {reason}"));
-    let mut parts = written.split('/');
-    let mut is_padded = true;
+fn parse_cipher_spec(spec: &str) -> Result<(String, bool)> {
+    let refused = |reason: &str| invalid_parameter_error(format!("Cannot use \"{spec}\": {reason}"));
+    let mut parts = spec.split('/');
     let name = parts.next().unwrap_or_default().to_ascii_lowercase();
+
+    let mut is_padded = true;
     for option in parts.filter(|option| !option.is_empty()) {
         is_padded = match option.split_once(':') {
             Some(("pad", "pkcs")) => true,
@@ -139,12 +140,13 @@ fn parse_cipher_spec(written: &str) -> Result<(String, bool)> {
 pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments: &[Value]) -> Result<Value> {
     let mut data = bytes_argument(arguments, 0).to_vec();
     let key = bytes_argument(arguments, 1);
-    let (iv, written) = if arguments.len() > 3 {
+    let (iv, spec) = if arguments.len() > 3 {
         (bytes_argument(arguments, 2), text_argument(arguments, 3))
     } else {
         (&[][..], text_argument(arguments, 2))
     };
-    let (name, is_padded) = parse_cipher_spec(written)?;
+
+    let (name, is_padded) = parse_cipher_spec(spec)?;
     let (algorithm, mode) = name.split_once('-').unwrap_or((name.as_str(), "cbc"));
     let cipher = match (algorithm, mode) {
         ("aes" | "rijndael", "cbc" | "ecb") => Cipher::aes(key)?,
@@ -152,16 +154,18 @@ pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments
         ("3des" | "des3", "cbc" | "ecb") => Cipher::triple_des(key)?,
         ("des", "cbc" | "ecb") => Cipher::new::<Des>(&pad_or_truncate(key, 8))?,
         ("cast5", "cbc" | "ecb") => Cipher::cast5(key)?,
-        _ => return Err(invalid_parameter_error(format!("Cannot use \"{written}\": No such cipher algorithm"))),
+        _ => return Err(invalid_parameter_error(format!("Cannot use \"{spec}\": No such cipher algorithm"))),
     };
     if mode == "cfb" {
         cipher.apply_cfb(direction, iv, &mut data);
         return Ok(Value::Bytea(data));
     }
+
     let size = cipher.block_bytes;
     let encrypts = direction == Direction::Encrypt;
     let failed =
         || crypto_error(format!("{function} error: {} failed", if encrypts { "Encryption" } else { "Decryption" }));
+
     if is_padded && encrypts {
         let padding = size - data.len() % size;
         data.resize(data.len() + padding, padding as u8);
@@ -169,7 +173,9 @@ pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments
     if !data.len().is_multiple_of(size) {
         return Err(failed());
     }
+
     cipher.apply_cbc_or_ecb(direction, (mode == "cbc").then_some(iv), &mut data);
+
     if is_padded && !encrypts {
         let last = data.last().copied().filter(|last| (1..=size).contains(&usize::from(*last))).ok_or_else(failed)?;
         if data.split_off(data.len() - usize::from(last)).iter().any(|byte| *byte != last) {

@@ -77,12 +77,13 @@ impl Options {
             s2k_digest: 2,
             s2k_cipher: None,
         };
+
         let illegal = || crypto_error("Illegal argument to function");
         for option in list.to_ascii_lowercase().split_terminator(',') {
             let (name, value) = option.split_once('=').ok_or_else(illegal)?;
             let code_named = |all: &[(&str, u8)], description: &str| {
-                let found = all.iter().find(|(candidate, _)| *candidate == value.trim()).map(|(_, number)| *number);
-                found.ok_or_else(|| crypto_error(format!("Unsupported {description} algorithm")))
+                let code = all.iter().find(|(candidate, _)| *candidate == value.trim()).map(|(_, number)| *number);
+                code.ok_or_else(|| crypto_error(format!("Unsupported {description} algorithm")))
             };
             match (name.trim(), value.trim().parse::<usize>().unwrap_or(0)) {
                 ("cipher-algo", _) => options.cipher = code_named(&CIPHERS, "cipher")?,
@@ -138,10 +139,13 @@ fn derive_key<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
     while key.len() < length {
         let mut digest = D::new();
         digest.update(&zeros);
-        (0..count).step_by(run.len().max(1)).for_each(|done| digest.update(&run[..run.len().min(count - done)]));
+        for offset in (0..count).step_by(run.len().max(1)) {
+            digest.update(&run[..run.len().min(count - offset)]);
+        }
         key.extend_from_slice(&digest.finalize());
         zeros.push(0_u8);
     }
+
     key.truncate(length);
     key
 }
@@ -169,6 +173,7 @@ fn password_key(packet: &mut &[u8], password: &[u8]) -> Result<(u8, Vec<u8>)> {
     if version != 4 || !matches!(mode, 0 | 1 | 3) {
         return Err(corrupt_data_error());
     }
+
     let seed = [take(packet, if mode == 0 { 0 } else { 8 })?, password].concat();
     let count = if mode == 3 { s2k_byte_count(read_byte(packet)?).max(seed.len()) } else { seed.len() };
     let derive: fn(&[u8], usize, usize) -> Vec<u8> = match digest {
@@ -199,9 +204,11 @@ fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
         let length = if header & 3 == 3 { input.len() } else { read_number(input, 1 << (header & 3))? };
         return Ok(((header >> 2) & 15, take(input, length)?.to_vec()));
     }
+
     if header >> 6 != 0b11 {
         return Err(corrupt_data_error());
     }
+
     let mut body = Vec::new();
     loop {
         let (length, is_partial) = match read_number(input, 1)? {
@@ -230,6 +237,7 @@ fn apply_resync_cfb(cipher: &Cipher, direction: Direction, data: &mut [u8]) {
 fn plaintext_packet(call: &Call<'_>, arguments: &[Value], is_text: bool, options: &Options) -> Result<Vec<u8>> {
     /// The seconds from 1970 to 2000, where the session's clock starts.
     const EPOCH_SECONDS: i64 = 946_684_800;
+
     let converted = (is_text && options.converts_line_ends).then(|| text_argument(arguments, 0).replace('\n', "\r\n"));
     let data = converted.as_ref().map_or(bytes_argument(arguments, 0), String::as_bytes);
     let format = match (is_text, options.is_unicode) {
@@ -239,6 +247,7 @@ fn plaintext_packet(call: &Call<'_>, arguments: &[Value], is_text: bool, options
     };
     let time = (call.session.clock() / 1_000_000 + EPOCH_SECONDS) as u32;
     let literal = write_packet(LITERAL, &[&[format, 0][..], &time.to_be_bytes()[..], data].concat());
+
     let compressed = match (options.compression, options.compression_level) {
         (0, _) | (_, 0) => return Ok(literal),
         (1, level) => deflate::compress_to_vec(&literal, level),
@@ -252,6 +261,7 @@ fn plaintext_packet(call: &Call<'_>, arguments: &[Value], is_text: bool, options
 pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Result<Value> {
     let options = Options::parse(text_argument(arguments, 2))?;
     let key_cipher = options.s2k_cipher.filter(|_| options.has_session_key).unwrap_or(options.cipher);
+
     let mut head = vec![4, key_cipher, options.s2k_mode, options.s2k_digest];
     head.extend(random_bytes(call, if options.s2k_mode == 0 { 0 } else { 8 }));
     if options.s2k_mode == 3 {
@@ -259,6 +269,7 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
         // The default is a random count from 65,536 to 253,952.
         head.push(count_code.unwrap_or_else(|| 96 + (random_bytes(call, 1)[0] & 31)));
     }
+
     let (_, mut key) = password_key(&mut head.as_slice(), bytes_argument(arguments, 1))?;
     if options.has_session_key {
         let session_key = random_bytes(call, key_length(options.cipher)?);
@@ -267,10 +278,13 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
         head.extend(wrapped);
         key = session_key;
     }
+
     let cipher = cipher_of(options.cipher, &key)?;
     let mut body = random_bytes(call, cipher.block_bytes);
+    // The random prefix ends with a copy of its last two bytes, by which decryption detects a wrong key.
     body.extend_from_within(cipher.block_bytes - 2..);
     body.extend(plaintext_packet(call, arguments, is_text, &options)?);
+
     let encrypted = if options.omits_code {
         apply_resync_cfb(&cipher, Direction::Encrypt, &mut body);
         write_packet(ENCRYPTED, &body)
@@ -311,7 +325,11 @@ fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>
     } else {
         return Err(corrupt_data_error());
     }
-    if body[size - 2..size] == body[size..size + 2] { Ok(body.split_off(size + 2)) } else { Err(corrupt_data_error()) }
+
+    if body[size - 2..size] != body[size..size + 2] {
+        return Err(corrupt_data_error());
+    }
+    Ok(body.split_off(size + 2))
 }
 
 /// Returns the format letter and the data of the literal packet in `packets`, which may be compressed once.
@@ -327,9 +345,11 @@ fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
         };
         (tag, body) = read_packet(&mut inflated.ok_or_else(corrupt_data_error)?.as_slice())?;
     }
+
     if tag != LITERAL || !packets.is_empty() {
         return Err(corrupt_data_error());
     }
+
     let mut rest = body.as_slice();
     let format = read_byte(&mut rest)?;
     let name_bytes = read_number(&mut rest, 1)?;
@@ -342,8 +362,9 @@ fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
 pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
     let options = Options::parse(text_argument(arguments, 2))?;
     let mut message = bytes_argument(arguments, 0);
+
     let mut cipher = None;
-    let mut found = None;
+    let mut plaintext = None;
     while !message.is_empty() {
         match read_packet(&mut message)? {
             (MARKER, _) => {}
@@ -351,16 +372,18 @@ pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
             (SESSION_KEY, body) if cipher.is_none() => cipher = Some(data_cipher(&body, bytes_argument(arguments, 1))?),
             // As in PostgreSQL, only the first password of a message is tried.
             (SESSION_KEY, _) => {}
-            (tag, body) if found.is_none() => {
-                found = Some(decrypt_packet(cipher.as_ref().ok_or_else(corrupt_data_error)?, tag, body)?)
+            (tag, body) if plaintext.is_none() => {
+                plaintext = Some(decrypt_packet(cipher.as_ref().ok_or_else(corrupt_data_error)?, tag, body)?)
             }
             _ => return Err(corrupt_data_error()),
         }
     }
-    let (format, data) = read_literal_packet(&found.ok_or_else(corrupt_data_error)?)?;
+
+    let (format, data) = read_literal_packet(&plaintext.ok_or_else(corrupt_data_error)?)?;
     if !is_text {
         return Ok(Value::Bytea(data));
     }
+
     if !matches!(format, b't' | b'u') {
         return Err(crypto_error("Not text data"));
     }

@@ -363,18 +363,18 @@ impl<'a> Arguments<'a> {
 
     /// Computes something of the first argument.
     fn read<T>(self, compute: impl FnOnce(&Geometry) -> T) -> Result<T> {
-        self.shape(0).map(|own| compute(&own))
+        self.shape(0).map(|geometry| compute(&geometry))
     }
 
     /// Returns a shape that is derived from the first argument, with its SRID and axes.
     fn part(self, derive: impl FnOnce(&Shape) -> Option<Shape>) -> Result<Option<Geometry>> {
-        self.read(|own| derive(&own.shape).map(|part| own.with(part)))
+        self.read(|geometry| derive(&geometry.shape).map(|part| geometry.with(part)))
     }
 
     fn edit(self, change: impl FnOnce(&mut Shape)) -> Result<Geometry> {
-        let mut own = self.shape(0)?;
-        change(&mut own.shape);
-        Ok(own)
+        let mut geometry = self.shape(0)?;
+        change(&mut geometry.shape);
+        Ok(geometry)
     }
 
     /// Returns the first two arguments. Fails if their SRIDs differ.
@@ -406,7 +406,7 @@ impl<'a> Arguments<'a> {
 
     /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
     fn parse_kind(self, kind: Kind) -> Result<Option<Geometry>> {
-        Ok(Some(self.with_srid(1, wkt::parse(self.text(0))?)?).filter(|own| own.shape.kind() == kind))
+        Ok(Some(self.with_srid(1, wkt::parse(self.text(0))?)?).filter(|geometry| geometry.shape.kind() == kind))
     }
 
     /// Builds a point from its coordinates, which an SRID may follow.
@@ -418,7 +418,7 @@ impl<'a> Arguments<'a> {
     }
 
     fn binary(self, is_extended: bool) -> Result<Vec<u8>> {
-        self.read(|own| wkb::write(own, is_extended, !self.text(1).eq_ignore_ascii_case("xdr")))
+        self.read(|geometry| wkb::write(geometry, is_extended, !self.text(1).eq_ignore_ascii_case("xdr")))
     }
 
     /// Writes GML. The geometry is the argument `first`; the decimal places and the options follow.
