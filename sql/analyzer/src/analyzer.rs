@@ -158,6 +158,7 @@ impl<'a> Analyzer<'a> {
         if let Some(variables) = self.source.variables {
             return Ok(variables.parameter_types());
         }
+
         let types = &self.parameters.types;
         let is_untyped = |ty: &u32| self.parameters.is_open && matches!(*ty, 0 | oid::UNKNOWN);
         let message = |number: usize| format!("could not determine data type of parameter ${number}");
@@ -238,7 +239,9 @@ impl<'a> Analyzer<'a> {
                 }
             }
             Value::Array(array) if let Some(element) = self.element_type(ty) => {
-                array.values.iter().flatten().for_each(|item| self.record_identifiers(element, item, runtime));
+                for item in array.values.iter().flatten() {
+                    self.record_identifiers(element, item, runtime);
+                }
             }
             _ => {}
         }

@@ -21,6 +21,7 @@ pub fn builtin_operator(name: &'static str, operands: &[u32]) -> Option<Arc<Buil
     if let Some(cached) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
         return cached.clone();
     }
+
     let catalog = MemoryCatalog::builtin();
     let session = SessionSnapshot::default();
     let mut operands = operands.iter().rev().copied().map(Expr::null);
@@ -28,6 +29,7 @@ pub fn builtin_operator(name: &'static str, operands: &[u32]) -> Option<Arc<Buil
     let left = operands.next();
     let call = Analyzer::new(&catalog, &session).operator(&[name], left, right, None);
     let resolved = call.ok().and_then(|call| Builtin::of_operator(name, &call)).map(Arc::new);
+
     OPERATORS.write().unwrap_or_else(PoisonError::into_inner).insert(key, resolved.clone());
     resolved
 }

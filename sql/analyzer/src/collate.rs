@@ -87,20 +87,20 @@ impl Deriver<'_, '_> {
 
     fn visit(self, expr: &mut Expr) -> Result<Derivation> {
         let of_type = self.analyzer.type_collation(expr.ty);
-        let own = if of_type == 0 || expr.collation == 0 { of_type } else { expr.collation };
+        let collation = if of_type == 0 || expr.collation == 0 { of_type } else { expr.collation };
         let derivation = match &mut expr.kind {
             ExprKind::Collate(operand, oid) => {
                 self.visit(operand)?;
                 Derivation::Explicit(Source { oid: *oid, at: expr.location })
             }
             ExprKind::Var(_) | ExprKind::SubColumn(_) => Derivation::implicit(expr.collation, expr.location),
-            ExprKind::CaseTest => Derivation::implicit(self.case_operand.unwrap_or(own), expr.location),
+            ExprKind::CaseTest => Derivation::implicit(self.case_operand.unwrap_or(collation), expr.location),
             ExprKind::Const(_) | ExprKind::Param(_) | ExprKind::DomainValue | ExprKind::Default => {
-                Derivation::implicit(own, expr.location)
+                Derivation::implicit(collation, expr.location)
             }
             ExprKind::FieldSelect(row, _) => {
                 self.visit(row)?;
-                Derivation::implicit(own, expr.place())
+                Derivation::implicit(collation, expr.place())
             }
             _ => {
                 let inputs = self.visit_operands(expr)?;
@@ -114,6 +114,7 @@ impl Deriver<'_, '_> {
                 }
             }
         };
+
         expr.collation = derivation.collation();
         Ok(derivation)
     }
@@ -170,6 +171,7 @@ impl Deriver<'_, '_> {
         let paired =
             if call.kind == b'h' { call.direct.len().saturating_sub(call.args.len()) } else { call.direct.len() };
         let (plain, hypothetical) = call.direct.split_at_mut(paired);
+
         let mut inputs = self.visit_together(plain)?;
         for (at, argument) in call.args.iter_mut().enumerate() {
             let mut derivation = self.visit(argument)?;

@@ -67,6 +67,7 @@ impl Analyzer<'_> {
         let (mut rows, has_defaults) = self.copied_rows(copy, &table)?;
         // The defaults are evaluated even for the rows that WHERE rejects. OFFSET keeps the condition out of the subquery.
         rows.limit_clause.offset = filter.as_ref().map(|_| Expr::constant(Value::Int8(0), oid::INT8, -1, None));
+
         let source = subquery_relation(&table.name, rows);
         let assign = |(column, described): (i16, &Column)| Assignment {
             column,
@@ -74,17 +75,20 @@ impl Analyzer<'_> {
         };
         let modify =
             Modify { assignments: (1..).zip(&source.columns).map(assign).collect(), ..Modify::new(WriteKind::Insert) };
+
         let inserted = copy.columns.iter().copied().collect();
         let mut permissions = Permissions { required: Permissions::INSERT, inserted, ..Permissions::default() };
         if let Some(condition) = &filter {
             condition.each(0, &mut |part, _| permissions.selected.extend(part.as_var().map(|var| var.attnum)));
             permissions.required |= if permissions.selected.is_empty() { 0 } else { Permissions::SELECT };
         }
+
         let relations = vec![Relation { permissions, ..table_relation(&table) }, source];
         let from = vec![FromItem::Relation(1)];
         let modify = Some(Box::new(modify));
         let statements =
             vec![self.finish(Query { relations, from, filter, modify, ..Query::default() }, &[], copy.has_rows)?];
+
         let notices = self.take_notices();
         let lookups = self.take_lookups();
         Ok((
@@ -109,11 +113,13 @@ impl Analyzer<'_> {
             let value = self.coerce(value, column.ty, column.typmod, Coercion::Assignment, None)?;
             assignments.extend(value.map(|value| Assignment { column: *number, value }));
         }
+
         for item in assignments.iter_mut().filter(|_| copy.has_default_flags) {
             let default = self.column_default(table, item.column)?;
             has_defaults.push(default.is_some());
             item.value = flagged(&mut rows, default.unwrap_or_else(|| Expr::null(item.value.ty)), item.value.take());
         }
+
         self.complete_insert(&mut assignments, table, Overriding::SystemValue, &mut [])?;
         if copy.has_skip_flag {
             // An array is never NULL, so this evaluates the defaults and rejects the row.
@@ -123,6 +129,7 @@ impl Analyzer<'_> {
             let array = ExprKind::Array { element: oid::BOOL, multidims: false, elements: elements.collect() };
             filter = Some(flagged(&mut rows, is_null(Expr::new(array, oid::BOOL_ARRAY)), Expr::boolean(true)));
         }
+
         let values = self.inserted_row(table, assignments)?.into_iter().zip(&table.columns);
         let targets =
             values.map(|(value, column)| tree::Target { name: column.name.clone(), ..tree::target(value) }).collect();
@@ -144,6 +151,7 @@ impl Analyzer<'_> {
                 generated.map(|(number, column)| ("generated", &*column.name, [0, number].contains(&attnum)));
             system.chain(generated).find(|(.., is_read)| *is_read)
         });
+
         let Some((kind, name, _)) = refusal else { return Ok(renumber(condition, 1)) };
         let message = format!("{kind} columns are not supported in COPY FROM WHERE conditions");
         Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)

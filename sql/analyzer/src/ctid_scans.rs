@@ -65,6 +65,7 @@ pub(super) fn add_ctid_order(query: &mut Query) {
     if !is_plain_scan {
         return;
     }
+
     let returned = query.targets.iter().find_map(|target| match &target.expr.kind {
         ExprKind::CoerceViaIo(value, _) => is_ctid(value).then(|| Expr::clone(value)),
         _ => is_ctid(&target.expr).then(|| target.expr.clone()),

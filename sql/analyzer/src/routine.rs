@@ -64,6 +64,7 @@ impl Analyzer<'_> {
             this.assign_collations(&mut value)?;
             Ok(Target { name: "?column?".to_owned(), ..tree::target(value) })
         })?;
+
         let is_grouped = query.grouping.is_grouped || target.expr.first_agg().is_some();
         let grouping = tree::GroupClause { is_grouped, ..query.grouping };
         Ok(Query { targets: [vec![target], query.targets].concat(), grouping, ..query })
@@ -87,6 +88,7 @@ impl Analyzer<'_> {
             Some(body) => self.stored(body, analyze)?,
             None => analyze(self)?,
         };
+
         if matches!(node, Node::CallStmt(_)) && !query.relations.is_empty() {
             let message = "calling procedures with output arguments is not supported in SQL functions";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -104,6 +106,7 @@ impl Analyzer<'_> {
             };
             return Ok(Some(row.columns.iter().map(field).collect()));
         }
+
         let outputs = self.resolve_outputs(call.function, call.argument_types)?;
         if call.result != oid::RECORD || (outputs.len() < 2 && call.function.kind != FunctionKind::Procedure) {
             return Ok(call.columns.map(<[_]>::to_vec));
@@ -120,6 +123,7 @@ impl Analyzer<'_> {
                 format!("return type mismatch in function declared to return {}", this.type_text(call.result));
             Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_detail(detail)
         };
+
         let Some(query) = last.filter(|query| query.modify.is_none() || !query.targets.is_empty()) else {
             let detail = "Function's final statement must be SELECT or INSERT/UPDATE/DELETE/MERGE RETURNING.";
             return Err(mismatch(self, detail.to_owned()));
@@ -129,6 +133,7 @@ impl Analyzer<'_> {
             let message = format!("return type {} is not supported for SQL functions", self.type_text(call.result));
             return Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message));
         }
+
         let is_row = self.type_row(call.result)?.is_row();
         let fits = |this: &Self, from: u32, to: u32| this.can_coerce(from, to, Coercion::Assignment);
         match returned[..] {
@@ -139,6 +144,7 @@ impl Analyzer<'_> {
             [only] => return Err(mismatch(self, format!("Actual return type is {}.", self.type_text(only)))),
             _ => return Err(mismatch(self, "Final statement must return exactly one column.".to_owned())),
         }
+
         let Some(fields) = self.result_fields(call)? else { return Ok(true) };
         if let Some(at) = returned.iter().zip(&fields).position(|(from, field)| !fits(self, *from, field.oid)) {
             let from = self.type_text(returned[at]);
@@ -152,6 +158,7 @@ impl Analyzer<'_> {
             let amount = if returned.len() < fields.len() { "few" } else { "many" };
             return Err(mismatch(self, format!("Final statement returns too {amount} columns.")));
         }
+
         self.cast_outputs(query, &Vec::from_iter(fields.iter().map(|field| (field.oid, field.type_mod)))).map(|()| true)
     }
 
@@ -161,6 +168,7 @@ impl Analyzer<'_> {
         if query.outputs().zip(types).all(|(target, ty)| is_fit(&target.expr, *ty)) {
             return Ok(());
         }
+
         let has_keys = query.set_op.is_some()
             || !query.windows.is_empty()
             || [&query.sort, &query.grouping.keys, &query.distinct_clause.keys].iter().any(|keys| !keys.is_empty());
@@ -178,6 +186,7 @@ impl Analyzer<'_> {
             query.relations = vec![relation];
             query.from = vec![FromItem::Relation(0)];
         }
+
         for (target, &(ty, typmod)) in query.targets.iter_mut().filter(|target| !target.junk).zip(types) {
             if !is_fit(&target.expr, (ty, typmod)) {
                 let cast = self.coerce(target.expr.take(), ty, typmod, Coercion::Assignment, None)?;
@@ -193,11 +202,13 @@ impl Analyzer<'_> {
         let function = Arc::new(function.clone());
         let result = self.resolve_polymorphic(argument_types, &mut function.input_types.clone(), function.result)?;
         let call = FunctionCall { argument_types, result, ..FunctionCall::declared(&function) };
+
         let parsed = if function.sql_body.is_some() { Vec::new() } else { pg::parse(&function.source)? };
         let standard = function.sql_body.as_ref().map(|body| body.node().map(standard_statements)).transpose()?;
         let statements = standard.unwrap_or_else(|| parsed.iter().map(|statement| statement.node()).collect());
         let mut queries =
             statements.into_iter().map(|node| self.function_statement(call, node)).collect::<Result<Vec<_>>>()?;
+
         if result != oid::VOID {
             self.cast_result(call, queries.last_mut())?;
         }
@@ -220,18 +231,20 @@ impl Analyzer<'_> {
         let is_refused = |ty: &u32| {
             !is_polymorphic(*ty) && self.find_type(*ty).is_some_and(|row| matches!(row.kind, TypeKind::Pseudo))
         };
-        let refuse = |what: &str, ty: u32| {
+        let refuse = |usage: &str, ty: u32| {
             Error::new(
                 SqlState::INVALID_FUNCTION_DEFINITION,
-                format!("SQL functions cannot {what} type {}", self.type_text(ty)),
+                format!("SQL functions cannot {usage} type {}", self.type_text(ty)),
             )
         };
+
         if is_refused(&function.result) && !matches!(function.result, oid::RECORD | oid::VOID) {
             return Err(refuse("return", function.result));
         }
         if let Some(ty) = function.input_types.iter().find(|ty| is_refused(ty)) {
             return Err(refuse("have arguments of", *ty));
         }
+
         if !self.session.check_bodies {
             return Ok(());
         }
@@ -247,6 +260,7 @@ impl Analyzer<'_> {
         if function.input_types.iter().any(|ty| is_polymorphic(*ty)) {
             return Ok(());
         }
+
         let standard = function.sql_body.as_ref().map(|body| body.node().map(standard_statements)).transpose()?;
         let strings = parsed.iter().map(|statement| (statement.kind() == Kind::Rows).then(|| statement.node()));
         let mut last = None;
@@ -254,6 +268,7 @@ impl Analyzer<'_> {
             let query = node.map(|node| self.function_statement(call, node)).transpose()?;
             last = query.filter(|_| !matches!(node, Some(Node::CallStmt(_))));
         }
+
         if function.result == oid::VOID { Ok(()) } else { self.cast_result(call, last.as_mut()).map(drop) }
     }
 }

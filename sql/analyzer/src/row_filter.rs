@@ -66,6 +66,7 @@ fn disallowed_reason(expr: &Expr) -> Option<&'static str> {
             );
         }
     };
+
     if definer_of_type(expr.ty).is_some() {
         return Some("User-defined types are not allowed.");
     }

@@ -79,14 +79,17 @@ impl Analyzer<'_> {
         if !parameter_types.is_empty() {
             check_parameter_types(&query, &parameter_types)?;
         }
+
         note_privileges(&mut query, None);
         let kind = query.modify.as_ref().map(|modify| modify.kind);
         let products = self.apply_rules(query)?;
+
         let replaces = |product: &Product| {
             product.origin != Origin::AlsoRule && product.query.modify.as_ref().map(|modify| modify.kind) == kind
         };
         let main = products.iter().position(|product| product.origin == Origin::Client);
         let main = main.or_else(|| products.iter().rposition(replaces));
+
         let copy_error = Product::kind_of_rules(&products).or(main.is_none().then_some("DO INSTEAD")).map(|rules| {
             let message = match rules {
                 "DO INSTEAD NOTIFY" => "COPY query must not be a utility command".to_owned(),
@@ -94,6 +97,7 @@ impl Analyzer<'_> {
             };
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
         });
+
         let statements = products.into_iter().map(|product| self.finish(product.query, &parameter_types, true));
         let statements = statements.collect::<Result<_>>()?;
         let notices = self.take_notices();
@@ -106,8 +110,10 @@ impl Analyzer<'_> {
     pub(crate) fn finish(&mut self, mut query: Query, parameter_types: &[u32], has_rows: bool) -> Result<Statement> {
         remove_unread_ctes(&mut query);
         self.expand_relations(&mut query, &mut Vec::new())?;
+
         let authority = self.session.user.authority.as_deref();
         let refusal = authority.and_then(|authority| self.check_relations(&query, authority).err());
+
         self.expand_query(&mut query)?;
         self.lay_out(&mut query)?;
         tree::try_visit_queries_mut(&mut query, &mut |query| {
@@ -115,14 +121,16 @@ impl Analyzer<'_> {
             ctid_scans::check_page_ranges(query)
         })?;
         ctid_scans::add_ctid_order(&mut query);
+
         let of_tables =
             if has_rows && authority.is_some() { self.table_functions(&query)? } else { Default::default() };
         let mut statement = Statement::new(query, parameter_types.to_vec(), self.catalog)?;
         let mut called = statement.function_oids().iter().chain(&of_tables);
         let refusal = refusal.or_else(|| called.find_map(|function| authority?.check_execute(*function).err()));
         statement.privilege_error = refusal;
-        let found = BTreeSet::from_iter(self.lookups.borrow().found().map(|(_, oid)| oid));
-        statement.dependencies = found.into_iter().collect();
+
+        let dependencies = BTreeSet::from_iter(self.lookups.borrow().found().map(|(_, oid)| oid));
+        statement.dependencies = dependencies.into_iter().collect();
         statement.check_transaction_id_uses()?;
         Ok(statement)
     }
@@ -147,6 +155,7 @@ impl Analyzer<'_> {
             }
             _ => {}
         }
+
         let mut operands = expr.children_mut().into_iter().peekable();
         if operands.peek().is_none() {
             return Ok(());
@@ -170,6 +179,7 @@ fn remove_unread_ctes(statement: &mut Query) {
         if defined.is_subset(&read) {
             return;
         }
+
         let is_needed = |cte: &tree::Cte| cte.write.is_some() || read.contains(&cte.name);
         tree::visit_queries_mut(statement, &mut |query| query.ctes.retain(is_needed));
     }

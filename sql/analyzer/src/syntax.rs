@@ -46,7 +46,8 @@ pub(crate) fn start_of(node: &Node) -> Option<usize> {
 /// Like [`start_of`], but descends at most `depth` levels, since the expression may prove too deep for the stack.
 fn start_within(node: &Node, depth: usize) -> Option<usize> {
     let start_of = |inner: &Node| start_within(inner, depth.checked_sub(1)?);
-    let leftmost = |own: i32, first: Option<&Node>| position(own).into_iter().chain(first.and_then(start_of)).min();
+    let leftmost =
+        |location: i32, first: Option<&Node>| position(location).into_iter().chain(first.and_then(start_of)).min();
     match node {
         Node::List(list) => nodes(list).find_map(start_of),
         Node::A_Const(node) => position(node.location),

@@ -284,8 +284,8 @@ impl AccessStatement {
 impl AclChange {
     fn from_grant(grant: &GrantStmt) -> Result<Self> {
         let privilege = |node: &Node| match node {
-            Node::AccessPriv(reassign) => {
-                Some((reassign.priv_name.as_deref().map(str::to_owned), name_parts(&reassign.cols)))
+            Node::AccessPriv(privilege) => {
+                Some((privilege.priv_name.as_deref().map(str::to_owned), name_parts(&privilege.cols)))
             }
             _ => None,
         };
@@ -313,6 +313,7 @@ fn default_privileges_change(alter: &AlterDefaultPrivilegesStmt) -> Result<Optio
             schemas.extend(name_parts(list));
         }
     }
+
     let change = alter.action.as_deref().map(AclChange::from_grant).transpose()?;
     Ok(change.map(|change| AccessChange::Defaults { roles, schemas, change }))
 }
@@ -360,6 +361,7 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
         last = token;
     }
     starts.push(text.len());
+
     let mut elements = Vec::new();
     for element in starts.windows(2).map(|pair| &text[pair[0]..pair[1]]) {
         let rank = match parse(element)?.pop().map(|parsed| parsed.node().clone()) {
@@ -374,6 +376,7 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
         };
         elements.push((rank, element.to_owned()));
     }
+
     elements.sort_by_key(|(rank, _)| *rank);
     Ok(elements.into_iter().map(|(_, element)| element).collect())
 }

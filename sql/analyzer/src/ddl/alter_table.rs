@@ -271,6 +271,7 @@ impl AlterTable {
         let classes = [Class::Table, Class::Index, Class::Sequence, Class::MaterializedView];
         let Some(class) = classes.into_iter().find(|class| class.object_type() == kind) else { return Ok(None) };
         let name = source.relation(relation.as_deref())?;
+
         let read = |(command, tokens): (&Option<Node>, Range<usize>)| match command {
             Some(Node::AlterTableCmd(command)) => read_action(command, &name.name, tokens, source),
             _ => require_node(None),

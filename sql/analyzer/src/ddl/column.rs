@@ -98,6 +98,7 @@ impl ColumnDefinition {
                 let is_serial = column.value == Some(ColumnValue::Serial);
                 Err(error_at(SqlState::SYNTAX_ERROR, message, if is_serial { -1 } else { clause.location }))
             };
+
             let (value, wants_not_null) = match clause.contype {
                 ConstrType::CONSTR_NULL => (None, Some(false)),
                 ConstrType::CONSTR_NOTNULL => (None, Some(true)),
@@ -131,15 +132,18 @@ impl ColumnDefinition {
                     continue;
                 }
             };
+
             if let (Some(first), Some(second)) = (&column.value, &value) {
                 return conflict(value_conflict_message(first, second));
             }
             if not_null.zip(wants_not_null).is_some_and(|(first, second)| first != second) {
                 return conflict("conflicting NULL/NOT NULL declarations");
             }
+
             column.value = column.value.take().or(value);
             not_null = not_null.or(wants_not_null);
         }
+
         column.not_null = not_null_clause(&column, &clauses)?;
         Ok((ColumnDefinition { value_at, ..column }, constraints))
     }
@@ -154,6 +158,7 @@ impl ColumnDefinition {
             let message = format!("column \"{name}\" cannot be declared SETOF");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
+
         let mut column = ColumnDefinition {
             name,
             type_name: node.typeName.as_deref().map(|type_name| source.type_name(type_name)).transpose()?,
@@ -164,6 +169,7 @@ impl ColumnDefinition {
             collation_at: source.position(node.collClause.as_ref().map_or(-1, |clause| clause.location)),
             ..ColumnDefinition::default()
         };
+
         let Some(TypeName::Named { name, is_array, .. }) = &mut column.type_name else { return Ok(column) };
         let integer = match (&name.schema, name.name.as_str()) {
             (None, "smallserial" | "serial2") => "int2",
@@ -193,6 +199,7 @@ fn not_null_clause(column: &ColumnDefinition, clauses: &[nodes::Constraint]) -> 
         let message = format!("conflicting NO INHERIT declarations for not-null constraints on column \"{name}\"");
         return Err(Error::new(SqlState::SYNTAX_ERROR, message));
     }
+
     let mut merged = is_implied.then(NotNullClause::default);
     for clause in clauses.iter().filter(|clause| clause.contype == ConstrType::CONSTR_NOTNULL) {
         merged = Some(NotNullClause::read(clause).merge(merged.as_ref(), &column.name)?);
@@ -220,6 +227,7 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
     const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
     const ENFORCEMENT: &str = "ENFORCED/NOT ENFORCED";
     const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";
+
     let mut clauses = Vec::<nodes::Constraint>::new();
     let mut deferrable = None;
     let mut deferred = None;
@@ -241,6 +249,7 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
                 continue;
             }
         };
+
         let kinds: &[ConstrType] = match group {
             ENFORCEMENT => &[ConstrType::CONSTR_CHECK, ConstrType::CONSTR_FOREIGN],
             _ => &[ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_FOREIGN],

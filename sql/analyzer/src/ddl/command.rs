@@ -52,6 +52,7 @@ impl DdlCommand {
             Node::SelectStmt(_) => parsed.select_into().map(|_| "SELECT INTO")?,
             other => tag::event_trigger_tag(other)?,
         };
+
         let subject = match node {
             Node::GrantStmt(grant) => CommandSubject::Privileges(granted_kind(grant)?.0),
             Node::AlterDefaultPrivilegesStmt(alter) => {
@@ -62,7 +63,11 @@ impl DdlCommand {
             _ => altered_object(node)
                 .map_or_else(|| CommandSubject::Created(replaced_object(node)), CommandSubject::Altered),
         };
-        let detaches_concurrently = |command: &Node| matches!(command, Node::AlterTableCmd(command) if matches!(&command.def, Some(Node::PartitionCmd(partition_cmd)) if partition_cmd.concurrent));
+
+        let detaches_concurrently = |command: &Node| {
+            let Node::AlterTableCmd(command) = command else { return false };
+            matches!(&command.def, Some(Node::PartitionCmd(partition)) if partition.concurrent)
+        };
         let is_concurrent = match node {
             Node::IndexStmt(create) => create.concurrent,
             Node::DropStmt(drop) => drop.concurrent,

@@ -33,6 +33,7 @@ impl CommentTarget {
         let last = parts.pop()?;
         let second = parts.pop();
         let third = parts.pop();
+
         let subject = match comment.objtype {
             ObjectType::OBJECT_TABLE => CommentTarget::Relation(Class::Table, (second, last)),
             ObjectType::OBJECT_MATVIEW => CommentTarget::Relation(Class::MaterializedView, (second, last)),

@@ -180,6 +180,7 @@ impl Constraint {
         let deferral = Deferral::new(node.deferrable, node.initdeferred);
         let columns = |list| column.map_or_else(|| name_parts(list), |column| vec![column.to_owned()]);
         storage::check_tablespace(node.indexspace.as_deref())?;
+
         Ok(match node.contype {
             _ if node.without_overlaps => Constraint::Exclusion(Box::new(CreateIndex::from_temporal_key(node)?)),
             _ if node.fk_with_period != node.pk_with_period && !node.pk_attrs.is_empty() => {

@@ -130,6 +130,7 @@ impl CreateIndex {
             keys.push(IndexKey::read(key, tokens, source)?);
             operators.push(source.name(operator)?);
         }
+
         let predicate = || source.text(source.parenthesized(source.behind(list.end, token::WHERE))).to_owned();
         Ok(CreateIndex {
             name: to_owned_name(&node.conname),
@@ -171,6 +172,7 @@ impl CreateIndex {
             let message = format!("column \"{}\" appears twice in {kind} constraint", columns[at]);
             return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
         }
+
         let index_key = |name: &String| IndexKey {
             expr: Expression::column(name),
             class: None,
@@ -288,6 +290,7 @@ impl IndexKey {
             // A function without parentheses, such as CURRENT_DATE.
             None => of_tokens(tokens.start..tokens.start + 1),
         };
+
         if let Some(collation) = source.optional_name(&node.collation)? {
             let operand = if node.name.is_some() { expr.text } else { format!("({})", expr.text) };
             expr = Expression {
@@ -296,6 +299,7 @@ impl IndexKey {
                 at: Position::default(),
             };
         }
+
         let descending = node.ordering == SortByDir::SORTBY_DESC;
         Ok(IndexKey {
             expr,

@@ -132,6 +132,7 @@ impl CreateTable {
         check_persistence(require_node(node.relation.as_deref())?)?;
         create.if_not_exists = node.if_not_exists;
         create.of_type = node.ofTypename.as_deref().map(|type_name| source.name(&type_name.names)).transpose()?;
+
         let (bound, bound_at) = node.partbound.as_deref().map(|bound| partition_bound(bound, source)).unzip();
         create.bound = bound;
         create.positions = TablePositions {
@@ -140,11 +141,12 @@ impl CreateTable {
             bound: bound_at.unwrap_or_default(),
             partition_key: Position::default(),
         };
-        create.partition_key = node.partspec.as_ref().map(|key| {
+        if let Some(key) = &node.partspec {
             let strategy = source.at(key.location) + ["PARTITION", "BY"].len();
             create.positions.partition_key = source.clause_position(strategy);
-            source.text(strategy..source.parenthesized(strategy).end + 1).to_owned()
-        });
+            create.partition_key = Some(source.text(strategy..source.parenthesized(strategy).end + 1).to_owned());
+        }
+
         for element in node.tableElts.iter().chain(&node.inhRelations).flatten() {
             match element {
                 Node::ColumnDef(column) => {
@@ -186,6 +188,7 @@ pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &StatementToke
     if bound.is_default {
         return ("DEFAULT".to_owned(), source.position(bound.location));
     }
+
     // The node's location points at the keyword IN, FROM or WITH after FOR VALUES.
     let start = source.at(bound.location);
     let first = source.parenthesized(start);

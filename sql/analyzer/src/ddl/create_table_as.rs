@@ -44,12 +44,16 @@ impl CreateTableAs {
         let Node::SelectStmt(mut select) = parsed.node().clone() else {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "prepared statement is not a SELECT"));
         };
+
         let schemaname = table.schema.as_deref().map(Into::into);
         let relname = Some(table.name.as_str().into());
         let target = RangeVar { schemaname, relname, inh: true, location: -1, ..RangeVar::default() };
         let mut insert = InsertStmt { relation: Some(Box::new(target)), ..InsertStmt::default() };
         // A WITH clause that changes rows is only allowed at the top level.
-        let writes = |cte: &Node| matches!(cte, Node::CommonTableExpr(cte) if !matches!(cte.ctequery, Some(Node::SelectStmt(_))));
+        let writes = |cte: &Node| {
+            let Node::CommonTableExpr(cte) = cte else { return false };
+            !matches!(cte.ctequery, Some(Node::SelectStmt(_)))
+        };
         insert.withClause = select.withClause.take_if(|with| with.ctes.iter().flatten().any(writes));
         insert.selectStmt = Some(Node::SelectStmt(select));
         Ok(parsed.with_node(Node::InsertStmt(Box::new(insert))))
@@ -63,6 +67,7 @@ impl CreateTableAs {
         let tail_at = source.end().saturating_sub(tail.len());
         let has_tail = tail.iter().zip(tail_at..).all(|(keyword, at)| source.is_keyword(at, *keyword));
         let query = source.text(start..if has_tail { tail_at } else { source.end() });
+
         let mut create = Self::new(into, query.to_owned(), source.characters_before(start), source)?;
         create.table.if_not_exists = node.if_not_exists;
         if node.objtype == ObjectType::OBJECT_MATVIEW && create.table.unlogged {

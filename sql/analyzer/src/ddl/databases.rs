@@ -114,10 +114,11 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
+        check_connections_allowed(options)?;
+
         let mut owner = None;
         let mut template = None;
         let mut encoding = None;
-        check_connections_allowed(options)?;
         let mut locale = LocaleOptions::default();
         for def_elem in options.iter().flatten().filter_map(read_option) {
             // DEFAULT is equivalent to omitting the option.
@@ -141,6 +142,7 @@ impl DatabaseStatement {
                 }
             }
         }
+
         Ok(DatabaseStatement::Create {
             name,
             owner,
@@ -174,6 +176,7 @@ impl LocaleOptions {
         };
         let provider = self.provider.as_deref().map(provider_named).transpose()?;
         let provider = provider.unwrap_or(inherited.provider());
+
         let mut of_provider = inherited.of_provider.filter(|definition| definition.provider == provider);
         for (owner, locale) in
             [(LocaleProvider::Icu, &self.icu_locale), (LocaleProvider::Builtin, &self.builtin_locale)]
@@ -195,6 +198,7 @@ impl LocaleOptions {
                 )));
             }
         }
+
         let chosen = |specific: &Option<String>| {
             specific.clone().or_else(|| self.default_locale.clone()).filter(|name| !name.is_empty())
         };

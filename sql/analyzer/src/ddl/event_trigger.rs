@@ -120,6 +120,7 @@ fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction
     }
     let event = [CommandStart, TableRewrite, SqlDrop, CommandEnd].into_iter().find(|event| event.name() == name);
     let event = event.ok_or_else(|| syntax(format!("unrecognized event name \"{name}\"")))?;
+
     let mut tags = Vec::new();
     for node in create.whenclause.iter().flatten() {
         let Node::DefElem(filter) = node else { continue };
@@ -129,6 +130,7 @@ fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction
             (other, _) => return Err(syntax(format!("unrecognized filter variable \"{other}\""))),
         };
     }
+
     for written in &tags {
         let tag = written.to_ascii_uppercase();
         let is_in = |list: &str| list.split(", ").any(|candidate| candidate == tag);
@@ -140,6 +142,9 @@ fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction
             return Err(syntax(format!("filter value \"{written}\" not recognized for filter variable \"tag\"")));
         }
     }
-    tags.iter_mut().for_each(|tag| tag.make_ascii_uppercase());
+
+    for tag in &mut tags {
+        tag.make_ascii_uppercase();
+    }
     Ok(EventTriggerAction::Create { event, tags, function: name_parts(&create.funcname) })
 }

@@ -96,7 +96,10 @@ impl StatementTokens<'_> {
     }
 
     pub fn optional_name(&self, parts: &List) -> Result<Option<RelationName>> {
-        (!parts.is_empty()).then(|| self.name(parts)).transpose()
+        if parts.is_empty() {
+            return Ok(None);
+        }
+        self.name(parts).map(Some)
     }
 
     pub fn type_name(&self, node: &nodes::TypeName) -> Result<TypeName> {
@@ -135,6 +138,7 @@ pub fn make_object_name(parts: [&str; 2], label: &str) -> String {
         }
         *longer = &longer[..end];
     }
+
     match second {
         "" => format!("{first}_{label}"),
         second => format!("{first}_{second}_{label}"),

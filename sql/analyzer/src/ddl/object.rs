@@ -36,6 +36,7 @@ impl DropStatement {
             let cascade = drop.behavior == DropBehavior::DROP_CASCADE;
             return Some(DropStatement { relations: None, unqualified, if_exists, cascade, concurrently: false });
         }
+
         let Node::DropStmt(drop) = parsed.node() else { return None };
         let among = |classes: &[Class]| classes.iter().copied().find(|class| class.object_type() == drop.removeType);
         let relation = among(&[Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence]);

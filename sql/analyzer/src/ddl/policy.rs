@@ -76,6 +76,7 @@ impl PolicyStatement {
             let [using, check] = [token::USING, token::CHECK].map(|word| parenthesized_after(parsed.text(), word));
             PolicyClauses { roles: role_names(roles), using, check }
         };
+
         let (name, table, action) = match parsed.node() {
             Node::CreatePolicyStmt(create) => {
                 let commands = [("select", b'r'), ("insert", b'a'), ("update", b'w'), ("delete", b'd')];
@@ -128,7 +129,10 @@ fn parenthesized_after(text: &str, keyword: u16) -> Option<String> {
     loop {
         let token = lexer.next_token().ok().filter(|token| token.kind != 0)?;
         match &text[token.start..token.end] {
-            "(" if depth == 0 && last == keyword => (start, depth) = (Some(token.start), 1),
+            "(" if depth == 0 && last == keyword => {
+                start = Some(token.start);
+                depth = 1;
+            }
             "(" => depth += 1,
             ")" if depth == 1 && start.is_some() => return Some(text[start?..token.end].to_owned()),
             ")" => depth -= 1,

@@ -245,6 +245,7 @@ fn parse_publish_option(list: &str) -> Result<[bool; 4]> {
         if unquoted.is_none() && (item.is_empty() || item.contains(char::is_whitespace)) {
             return Err(syntax_error("invalid list syntax for \"publish\" option".to_owned()));
         }
+
         let name = unquoted.map_or_else(|| item.to_ascii_lowercase(), str::to_owned);
         let at = OPERATIONS.iter().position(|operation| *operation == name);
         let unknown = || syntax_error(format!("unrecognized value for publication option \"publish\": \"{name}\""));

@@ -106,6 +106,7 @@ impl ObjectReference {
             },
             _ => return None,
         };
+
         let (_, kind) = KINDS.iter().find(|(candidate, _)| *candidate == kind)?;
         Some(ObjectReference { kind: (*kind).to_owned(), names, arguments })
     }

@@ -191,6 +191,7 @@ impl RoleStatement {
                 if options.members.is_empty() {
                     return Ok(Some(RoleStatement::Alter { role, options }));
                 }
+
                 let grants = alter.action > 0;
                 let roles = vec![role];
                 let members = options.members;
@@ -261,6 +262,7 @@ impl MembershipChange {
                 "column names cannot be included in GRANT/REVOKE ROLE",
             )),
         };
+
         let mut options = MembershipOptions::default();
         for option in grant.opt.iter().flatten() {
             let Node::DefElem(option) = option else { continue };
@@ -275,6 +277,7 @@ impl MembershipChange {
                 }
             }
         }
+
         Ok(MembershipChange {
             grants: grant.is_grant,
             roles: grant.granted_roles.iter().flatten().map(role).collect::<Result<_>>()?,
@@ -298,6 +301,7 @@ impl RoleOptions {
                 return Err(error.with_position(usize::try_from(option.location).ok()));
             }
             seen.push(name);
+
             let mut on = None;
             let mut number = None;
             let mut text = None;
@@ -309,6 +313,7 @@ impl RoleOptions {
                 Some(Node::String(argument)) => text = Some(argument.to_string()),
                 _ => {}
             }
+
             match name {
                 "superuser" => options.superuser = on,
                 "inherit" => options.inherit = on,

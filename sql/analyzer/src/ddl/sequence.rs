@@ -102,6 +102,7 @@ impl SequenceOptions {
                 return Err(error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", option.location));
             }
             seen.push(name);
+
             let number = match &option.arg {
                 Some(Node::Integer(number)) => Some(i64::from(*number)),
                 Some(Node::Float(digits)) => Some(pg::parsed::bigint(digits)?),

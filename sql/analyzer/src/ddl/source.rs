@@ -49,6 +49,7 @@ impl<'a> StatementTokens<'a> {
             tokens.push(Token { kind: token.kind, bytes: range.start + token.start..range.start + token.end, depth });
             depth += usize::from(is_one_of(b"(["));
         }
+
         let has_clause_positions = !matches!(parsed.node(), Node::AlterTableStmt(_));
         Ok(StatementTokens { text, tokens, database, has_clause_positions })
     }

@@ -240,9 +240,10 @@ impl SubscriptionOptions {
             "two_phase" | "failover" | "run_as_owner" => {
                 let value = boolean_option(option)?;
                 let is_supported = value == (name == "run_as_owner");
-                return is_supported
-                    .then_some(false)
-                    .ok_or_else(|| not_yet(&format!("a subscription with {name} = {value}")));
+                if !is_supported {
+                    return Err(not_yet(&format!("a subscription with {name} = {value}")));
+                }
+                return Ok(false);
             }
             "connect" => &mut self.connect,
             "enabled" => &mut self.enabled,
@@ -272,6 +273,7 @@ impl SubscriptionOptions {
                 }
             }
         }
+
         if self.slot_name == Some(None) {
             for (name, flag) in [("enabled", self.enabled), ("create_slot", self.create_slot)] {
                 match flag {

@@ -110,6 +110,7 @@ impl DropOfNothing {
             }
             _ => return None,
         };
+
         let (_, kind) = verb_and_kind(parsed.node())?;
         let (_, tags) = UNSUPPORTED.iter().find(|(candidate, _)| *candidate == kind)?;
         Some(DropOfNothing { tag: tags[Verb::Drop as usize], objects, if_exists })
@@ -130,6 +131,7 @@ pub(super) fn event_trigger_tag(node: &Node) -> Option<&'static str> {
         let entry = SUPPORTED.iter().chain(UNSUPPORTED).find(|(candidate, _)| *candidate == kind);
         has_events.then(|| entry.map(|(_, tags)| tags))
     };
+
     let (verb, kind) = match node {
         Node::CommentStmt(comment) => return tags(comment.objtype).map(|_| "COMMENT"),
         Node::GrantStmt(grant) => return Some(if grant.is_grant { "GRANT" } else { "REVOKE" }),
@@ -158,6 +160,7 @@ pub(super) fn ddl_tag(node: &Node) -> Result<Option<&'static str>> {
         let (verb, kind) = verb_and_kind(node)?;
         kinds.iter().find(|(candidate, _)| *candidate == kind).map(|(_, tags)| tags[verb as usize])
     };
+
     let missing = match node {
         Node::CommentStmt(comment) if let Some(kind) = unsupported_kind(comment.objtype) => {
             return Err(not_yet(&format!("COMMENT ON {kind}")));

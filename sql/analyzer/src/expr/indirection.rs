@@ -57,16 +57,21 @@ impl Analyzer<'_> {
         if steps.len() > FEW_STEPS && depth(&value) + steps.len() > MAX_STEP_DEPTH {
             return Err(too_deep());
         }
+
         while let Some((step, after)) = steps.split_first() {
-            (value, steps) = match step {
-                Some(Node::String(name)) => (self.field(value, name, at)?, after),
+            match step {
+                Some(Node::String(name)) => {
+                    value = self.field(value, name, at)?;
+                    steps = after;
+                }
                 Some(Node::A_Indices(_)) => {
                     let (subscripts, rest) = split_subscripts(steps);
                     let (subscript, ty, typmod) = self.subscript(value, &subscripts)?;
-                    (Expr::new(ExprKind::Subscript(Box::new(subscript)), ty).with_typmod(typmod), rest)
+                    value = Expr::new(ExprKind::Subscript(Box::new(subscript)), ty).with_typmod(typmod);
+                    steps = rest;
                 }
                 _ => return Err(star_error(at)),
-            };
+            }
         }
         Ok(value)
     }
@@ -75,9 +80,10 @@ impl Analyzer<'_> {
     pub(crate) fn field(&mut self, row: Expr, name: &str, at: Option<usize>) -> Result<Expr> {
         let ty = row.ty;
         let relation = row.as_var().filter(|var| var.attnum == 0);
-        if let Some(found) = self.field_or_call(row, name, at)? {
-            return Ok(found);
+        if let Some(value) = self.field_or_call(row, name, at)? {
+            return Ok(value);
         }
+
         let message = match relation.and_then(|var| self.relation_of(var)) {
             Some(relation) => format!("column {}.{name} does not exist", relation.name),
             None if ty == oid::RECORD => format!("could not identify column \"{name}\" in record data type"),
@@ -109,6 +115,7 @@ impl Analyzer<'_> {
         if container.ty != ty {
             container = self.convert_implicitly(container, ty)?.with_typmod(typmod);
         }
+
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
         let mut lower = Vec::new();
         let mut upper = Vec::new();
@@ -120,6 +127,7 @@ impl Analyzer<'_> {
             upper.push(Some(self.hstore_key(subscripts)?));
             return Ok((Subscript { container, upper, lower: None, assign: None }, oid::TEXT, -1));
         }
+
         for subscript in subscripts {
             // In a slice, a single subscript is the end of a range that starts at 1.
             let one = || Expr::constant(Value::Int4(1), oid::INT4, -1, None);
@@ -131,6 +139,7 @@ impl Analyzer<'_> {
                 format!("number of array dimensions ({}) exceeds the maximum allowed ({MAX_DIMENSIONS})", upper.len());
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
+
         let part = match ty {
             _ if !is_slice => row.element,
             oid::INT2VECTOR => oid::INT2_ARRAY,
@@ -162,6 +171,7 @@ impl Analyzer<'_> {
             let at = written.and_then(start_of);
             return Err(error_at(SqlState::DATATYPE_MISMATCH, "jsonb subscript does not support slices", at));
         };
+
         let key = self.subexpr(node)?;
         let hint = match [oid::INT4, oid::TEXT].map(|ty| self.can_coerce(key.ty, ty, Coercion::Implicit)) {
             _ if key.ty == oid::UNKNOWN => return self.resolve_unknown(key),

@@ -55,8 +55,11 @@ impl Analyzer<'_> {
             Keyword::SVFOP_CURRENT_CATALOG => (|_| SqlValue::CurrentCatalog, oid::NAME),
             _ => (|_| SqlValue::CurrentSchema, oid::NAME),
         };
-        let precision =
-            (node.typmod >= 0).then(|| self.encode_modifier(ty, &[node.typmod.to_string()], None)).transpose()?;
+
+        let mut precision = None;
+        if node.typmod >= 0 {
+            precision = Some(self.encode_modifier(ty, &[node.typmod.to_string()], None)?);
+        }
         Ok(Expr::new(ExprKind::SqlValue(make(precision)), ty).with_typmod(precision.unwrap_or(-1)).at(at))
     }
 }

@@ -176,6 +176,7 @@ impl Analyzer<'_> {
             let message = format!("collations are not supported by type {}", self.type_text(ty));
             return Err(error_at(SqlState::DATATYPE_MISMATCH, message, at));
         }
+
         let collation = self.collation_name(&names(&clause.collname), at)?;
         let expr = Expr::new(ExprKind::Collate(Box::new(operand), collation), ty);
         Ok(expr.with_typmod(typmod).with_collation(collation).at(at))

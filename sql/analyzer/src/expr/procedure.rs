@@ -23,6 +23,7 @@ impl Analyzer<'_> {
             let args = this.operands(&node.args)?;
             this.complete_call(Call { is_procedure: true, ..Call::new(&name, args, node, position(node.location)) })
         })?;
+
         let ExprKind::Func(call) = &mut expr.kind else { return Err(Error::internal("CALL has no procedure")) };
         let procedure = self.function_by_oid(call.oid)?;
         let mut outputs = Vec::new();
@@ -37,6 +38,7 @@ impl Analyzer<'_> {
                 call.args.push(argument);
             }
         }
+
         self.assign_collations(&mut expr)?;
         Ok((expr, outputs))
     }
@@ -52,6 +54,7 @@ impl Analyzer<'_> {
                 ..Query::default()
             });
         };
+
         let column = |(name, ty)| Column { name, ty, typmod: -1, collation: self.type_collation(ty), not_null: false };
         let columns = Vec::from_iter(outputs.into_iter().map(column));
         let target = |(attnum, column): (i16, &Column)| {
@@ -59,6 +62,7 @@ impl Analyzer<'_> {
             Target { name: column.name.clone(), expr, origin: None, junk: false }
         };
         let targets = (1..).zip(&columns).map(target).collect();
+
         let function =
             Some(FromFunction { calls: vec![(call, columns.len())], ordinality: false, coldefs: vec![false] });
         let relations = vec![Relation { columns, function, name, ..Relation::default() }];

@@ -23,24 +23,28 @@ impl Analyzer<'_> {
         scope: ExpressionScope<'_>,
         target: Option<(u32, i32)>,
     ) -> Result<Expr> {
-        let outer = (std::mem::take(&mut self.scopes), self.source.domain_value.take());
+        let outer_scopes = std::mem::take(&mut self.scopes);
+        let outer_domain_value = self.source.domain_value.take();
+
         let result = self.enter(scope).and_then(|()| {
             let mut expr = self.expr(node, place)?;
             if place.is_condition() {
                 expr = self.to_boolean(expr, if place == Place::IndexPredicate { "WHERE" } else { place.name() })?;
             }
             if let Some((ty, typmod)) = target {
-                let found = expr.ty;
+                let from = expr.ty;
                 expr = self.coerce(expr, ty, typmod, Coercion::Assignment, None)?.ok_or_else(|| {
-                    let wanted = self.type_text(ty);
-                    let found = self.type_text(found);
-                    let message = format!("column is of type {wanted} but expression is of type {found}");
+                    let to = self.type_text(ty);
+                    let from = self.type_text(from);
+                    let message = format!("column is of type {to} but expression is of type {from}");
                     Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(CAST_HINT)
                 })?;
             }
             self.assign_collations(&mut expr).map(|()| expr)
         });
-        (self.scopes, self.source.domain_value) = outer;
+
+        self.scopes = outer_scopes;
+        self.source.domain_value = outer_domain_value;
         result
     }
 

@@ -32,6 +32,7 @@ impl Analyzer<'_> {
         if !(1..=MAX_PARAMETER).contains(&number) {
             return Err(missing());
         }
+
         if self.parameters.is_open {
             let is_call = self.level().place == Place::CallArgument;
             let types = &mut self.parameters.types;
@@ -62,20 +63,23 @@ impl Analyzer<'_> {
         }
     }
 
-    /// Returns what a name means in place of the column that was `found`, if any. Fails with 42702 if it is ambiguous.
-    pub(crate) fn variable_after(&mut self, name: &ColumnRef, found: Option<&Expr>) -> Result<Option<Expr>> {
+    /// Returns what a name means in place of the `column` of that name, if any. Fails with 42702 if it is ambiguous.
+    pub(crate) fn variable_after(&mut self, name: &ColumnRef, column: Option<&Expr>) -> Result<Option<Expr>> {
         let Some(variables) = self.source.variables else {
-            return if found.is_some() { Ok(None) } else { self.argument_named(name) };
+            return if column.is_some() { Ok(None) } else { self.argument_named(name) };
         };
-        match (variables.precedence(), found) {
+        match (variables.precedence(), column) {
             (Precedence::Variable, _) | (Precedence::Column, Some(_)) => Ok(None),
             (_, None) => self.variable(name, true),
-            (Precedence::Neither, Some(_)) => self.variable(name, false)?.map_or(Ok(None), |_| {
+            (Precedence::Neither, Some(_)) => {
+                if self.variable(name, false)?.is_none() {
+                    return Ok(None);
+                }
                 let written = names(&name.fields).join(".") + if has_star(name) { ".*" } else { "" };
                 let message = format!("column reference \"{written}\" is ambiguous");
                 Err(error_at(SqlState::AMBIGUOUS_COLUMN, message, position(name.location))
                     .with_detail("It could refer to either a PL/pgSQL variable or a table column."))
-            }),
+            }
         }
     }
 
@@ -101,7 +105,7 @@ impl Analyzer<'_> {
         let Some((function, _)) = &self.source.routine else { return Ok(None) };
         let argument =
             |name: &str| self.numbered_parameter(1 + function.inputs().position(|input| input.name == name)?);
-        let found = match names(&name.fields)[..] {
+        let reference = match names(&name.fields)[..] {
             [only] => argument(only).map(|value| (value, None)),
             [first, second] if first == function.name && argument(second).is_some() => {
                 argument(second).map(|value| (value, None))
@@ -110,8 +114,9 @@ impl Analyzer<'_> {
             [first, second, field] if first == function.name => argument(second).map(|value| (value, Some(field))),
             _ => None,
         };
+
         let at = position(name.location);
-        match found {
+        match reference {
             Some((row, Some(field))) => self.field_or_call(row.at(at), field, at),
             other => Ok(other.map(|(value, _)| value.at(at))),
         }

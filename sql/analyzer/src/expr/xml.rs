@@ -67,10 +67,12 @@ impl Analyzer<'_> {
             }
             named.push((name, value));
         }
+
         let args = nodes(&call.args)
             .enumerate()
             .map(|(at, arg)| self.xml_operand(Some(arg), (types[at.min(types.len() - 1)], -1), construct));
         let args = args.collect::<Result<_>>()?;
+
         let name = call.name.as_deref().map(|name| xml_name(name, false, false));
         let document = call.xmloption == XmlOptionType::XMLOPTION_DOCUMENT;
         let node = Box::new(XmlExpr { op, name, named, args, document, indent: false, target: (oid::XML, -1) });
@@ -92,6 +94,7 @@ impl Analyzer<'_> {
             indent: call.indent,
             target,
         };
+
         let text = Expr::new(ExprKind::Xml(Box::new(node)), oid::TEXT).at(at);
         self.coerce(text, target.0, target.1, Coercion::Implicit, None)?.ok_or_else(|| {
             error_at(
@@ -117,6 +120,7 @@ impl Analyzer<'_> {
                 node.columns.push(self.xml_column(column, &node.columns)?);
             }
         }
+
         for item in items(&table.namespaces) {
             let uri = self.xml_operand(item.val.as_ref(), (oid::TEXT, -1), "XMLTABLE")?;
             let prefix = item.name.as_deref().map(str::to_owned);
@@ -129,6 +133,7 @@ impl Analyzer<'_> {
             }
             node.namespaces.push((prefix, uri));
         }
+
         let columns = Vec::from_iter(
             node.columns.iter().map(|column| self.table_function_column(&column.name, column.ty, column.typmod)),
         );
@@ -141,6 +146,7 @@ impl Analyzer<'_> {
         if column.for_ordinality && earlier.iter().any(|other| other.is_ordinality) {
             return Err(error_at(SqlState::SYNTAX_ERROR, "only one FOR ORDINALITY column is allowed", at));
         }
+
         let (ty, typmod) = match &column.typeName {
             Some(written) if written.setof => {
                 return Err(error_at(
@@ -152,6 +158,7 @@ impl Analyzer<'_> {
             Some(written) => self.type_name(written)?,
             None => (oid::INT4, -1),
         };
+
         let mut option = |node: Option<&Node>, to| node.map(|_| self.xml_operand(node, to, "XMLTABLE")).transpose();
         let path = option(column.colexpr.as_ref(), (oid::TEXT, -1))?;
         let default = option(column.coldefexpr.as_ref(), (ty, typmod))?;

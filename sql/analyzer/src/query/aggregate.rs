@@ -40,7 +40,7 @@ fn keep_innermost<'e, T: ?Sized>(kept: &mut Reach<'e, T>, levels_up: usize, dept
 impl<'e> Innermost<'e> {
     /// Fails if an argument has a window call or a set-returning call.
     fn of(arguments: impl IntoIterator<Item = &'e Expr>) -> Result<Self> {
-        let mut found = Innermost::default();
+        let mut innermost = Innermost::default();
         for argument in arguments {
             let is_refused = |part: &Expr| match &part.kind {
                 ExprKind::Func(call) => call.retset,
@@ -50,13 +50,13 @@ impl<'e> Innermost<'e> {
                 return Err(refused_call(call));
             }
             argument.each(0, &mut |part, depth| match (&part.kind, aggregate_level(part)) {
-                (ExprKind::Var(var), _) => keep_innermost(&mut found.column, var.levels_up, depth, part),
-                (ExprKind::SubLink(link), _) => found.note_with_queries(&link.query, depth + 1),
-                (_, Some(levels_up)) => keep_innermost(&mut found.aggregate, levels_up, depth, part),
+                (ExprKind::Var(var), _) => keep_innermost(&mut innermost.column, var.levels_up, depth, part),
+                (ExprKind::SubLink(link), _) => innermost.note_with_queries(&link.query, depth + 1),
+                (_, Some(levels_up)) => keep_innermost(&mut innermost.aggregate, levels_up, depth, part),
                 _ => {}
             });
         }
-        Ok(found)
+        Ok(innermost)
     }
 
     fn note_with_queries(&mut self, query: &'e Query, depth: usize) {
@@ -120,6 +120,7 @@ impl Analyzer<'_> {
                 call.order.push(self.sort_item(argument, target, by)?);
             }
         }
+
         let inputs = call.args.iter().chain(call.filter.as_deref());
         call.levels_up = self.place_aggregate(inputs, &call.direct, "aggregate functions", at)?;
         Ok(Expr::new(ExprKind::Agg(Box::new(call)), ty).at(at))
@@ -160,12 +161,14 @@ impl Analyzer<'_> {
         if level > 0 && level == self.depth() && self.outer_level(level).place == Place::Other {
             level -= 1;
         }
+
         let direct = Innermost::of(direct)?;
         if let Some((_, column)) = direct.column.filter(|(inner, _)| *inner < level) {
             let message = "outer-level aggregate cannot contain a lower-level variable in its direct arguments";
             return Err(error_at(SqlState::GROUPING_ERROR, message, column.location));
         }
         direct.check_within(level, at)?;
+
         let owner = self.outer_level_mut(level);
         owner.has_aggregates = true;
         match owner.place.refuses_aggregates() {

@@ -65,6 +65,7 @@ fn map_columns(modify: &mut Modify, of_view: &Permissions, view: &Table, rows: &
     let assignments = Vec::from_iter(modify.assignments.iter_mut().chain(of_conflict).chain(of_actions));
     let mut written = &of_view.inserted | &of_view.updated;
     written.extend(assignments.iter().map(|item| item.column));
+
     let beneath = |number: &i16| {
         let at = usize::from(number.unsigned_abs()) - 1;
         base_column(&rows.targets[at]).map_err(|reason| {
@@ -73,7 +74,9 @@ fn map_columns(modify: &mut Modify, of_view: &Permissions, view: &Table, rows: &
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(reason)
         })
     };
-    written.iter().try_for_each(|number| beneath(number).map(drop))?;
+    for number in &written {
+        beneath(number)?;
+    }
     for item in assignments {
         item.column = beneath(&item.column)?;
     }
@@ -89,11 +92,13 @@ fn replace_target(query: &mut Query, base: Relation, rows: &Query) -> Result<()>
     let values = Vec::from_iter(rows.outputs().map(|target| target.expr.clone()));
     let row = |(at, is_optional): (Option<usize>, bool)| Some((at?, Row::over(&values, at?, is_optional)));
     let replaced = Vec::from_iter(copies.into_iter().filter_map(row));
+
     each_query_var(query, 0, &mut |reference, var, depth| {
         if let Some((_, row)) = replaced.iter().find(|(at, _)| *at == var.relation) {
             row.replace(reference, var.attnum, depth);
         }
     });
+
     for (at, _) in replaced {
         let view = &mut query.relations[at];
         let mut relation = Relation { policies: std::mem::take(&mut view.policies), ..base.clone() };
@@ -126,20 +131,22 @@ impl Analyzer<'_> {
     pub(super) fn not_updatable_error(&self, view: &Table, modify: &Modify, reason: &'static str) -> Error {
         let kind = operations(modify).into_iter().find(|kind| !self.has_instead_trigger(view, *kind));
         let kind = kind.unwrap_or(modify.kind);
-        let (event, doing) = match kind {
-            WriteKind::Insert => (kind.name(), "inserting into"),
-            WriteKind::Update => (kind.name(), "updating"),
-            WriteKind::Delete | WriteKind::Merge => (kind.name(), "deleting from"),
+        let event = kind.name();
+        let action = match kind {
+            WriteKind::Insert => "inserting into",
+            WriteKind::Update => "updating",
+            WriteKind::Delete | WriteKind::Merge => "deleting from",
         };
         let hint = match modify.kind {
             WriteKind::Merge => {
-                format!("To enable {doing} the view using MERGE, provide an INSTEAD OF {event} trigger.")
+                format!("To enable {action} the view using MERGE, provide an INSTEAD OF {event} trigger.")
             }
             _ => format!(
-                "To enable {doing} the view, provide an INSTEAD OF {event} trigger or an unconditional ON {event} DO \
+                "To enable {action} the view, provide an INSTEAD OF {event} trigger or an unconditional ON {event} DO \
                  INSTEAD rule."
             ),
         };
+
         let message = format!("cannot {} view \"{}\"", verb(kind), view.name);
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_detail(reason).with_hint(hint)
     }
@@ -153,6 +160,7 @@ impl Analyzer<'_> {
             }
             _ => None,
         };
+
         let is_table = base.is_some_and(|base| {
             matches!(base.kind, RelationKind::Table | RelationKind::Partitioned | RelationKind::View)
         });
@@ -161,6 +169,7 @@ impl Analyzer<'_> {
         let has_windows = query.targets.iter().any(|target| target.expr.first_window().is_some());
         let has_sample = query.relations.iter().any(|relation| relation.tablesample.is_some());
         let lacks_columns = check_columns && query.outputs().all(|target| base_column(target).is_err());
+
         let reasons = [
             (!query.distinct_clause.keys.is_empty(), "Views containing DISTINCT are not automatically updatable."),
             (has_groups, "Views containing GROUP BY are not automatically updatable."),
@@ -188,6 +197,7 @@ impl Analyzer<'_> {
         let kind = modify.kind;
         let operations = operations(modify);
         let makes_rows = operations.iter().any(|operation| *operation != WriteKind::Delete);
+
         if let Some(reason) = self.not_updatable_reason(&rows, makes_rows)? {
             return Err(self.not_updatable_error(view, modify, reason));
         }
@@ -203,6 +213,7 @@ impl Analyzer<'_> {
                      existing INSTEAD OF triggers.",
             ));
         }
+
         let read = rows.relations.swap_remove(0);
         let permissions = Permissions { required: of_view.required, inserted, updated, ..read.permissions };
         let base = Relation {
@@ -212,6 +223,7 @@ impl Analyzer<'_> {
             ..table_relation(&*self.relation_by_oid(read.oid)?)
         };
         replace_target(query, base, &rows)?;
+
         let option = view.option("check_option");
         let is_cascaded = is_cascaded || option.is_some_and(|option| option.eq_ignore_ascii_case("cascaded"));
         let Some(condition) = rows.filter else { return Ok(is_cascaded) };
@@ -225,16 +237,18 @@ impl Analyzer<'_> {
 
     /// Returns the result of `pg_relation_is_updatable`: the sum of 4 for UPDATE, 8 for INSERT and 16 for DELETE. With a
     /// `column`, INSERT and UPDATE count only if they can assign it.
-    pub fn updatable_events(&mut self, relation: u32, include_triggers: bool, column: Option<i16>) -> Result<i32> {
-        let mut relation = relation;
+    pub fn updatable_events(&mut self, mut relation: u32, include_triggers: bool, column: Option<i16>) -> Result<i32> {
         let mut columns = column.map(|column| BTreeSet::from([column]));
         let mut events = 0;
         let mut reachable = ALL_EVENTS;
         let mut visited = BTreeSet::new();
-        while let Some(table) = self.catalog.relation(relation).filter(|_| visited.insert(relation)) {
+        while let Some(table) = self.catalog.relation(relation)
+            && visited.insert(relation)
+        {
             if matches!(table.kind, RelationKind::Table | RelationKind::Partitioned) {
                 return Ok(events | reachable);
             }
+
             let rules = self.rules_of(relation);
             for (bit, event, kind) in EVENTS {
                 let has_rule =
@@ -243,13 +257,15 @@ impl Analyzer<'_> {
                     events |= bit & reachable;
                 }
             }
+
             let Some(rows) = self.stored_view_query(&table)? else { break };
             if self.not_updatable_reason(&rows, false)?.is_some() {
                 break;
             }
-            let wanted =
+
+            let outputs =
                 (1..).zip(rows.outputs()).filter(|(at, _)| columns.as_ref().is_none_or(|set| set.contains(at)));
-            let beneath = BTreeSet::from_iter(wanted.filter_map(|(_, target)| base_column(target).ok()));
+            let beneath = BTreeSet::from_iter(outputs.filter_map(|(_, target)| base_column(target).ok()));
             if beneath.is_empty() {
                 reachable &= DELETE_EVENT;
             }

@@ -21,6 +21,7 @@ pub(super) fn recursion_error(table: &Table) -> Error {
 fn enclose_conditions(relation: &mut Relation) {
     let conditions = std::mem::take(&mut relation.policies).into_iter().map(|condition| renumber(condition, 0));
     let Some(filter) = Expr::connect(BoolOp::And, conditions) else { return };
+
     let target = |(attnum, column): (i16, &pg::tree::Column)| Target {
         name: column.name.clone(),
         ..pg::tree::target(column.reference(Var { relation: 0, attnum, levels_up: 0 }))
@@ -36,6 +37,7 @@ fn enclose_conditions(relation: &mut Relation) {
         },
         ..Query::default()
     };
+
     relation.subquery = Some(Box::new(rows));
     relation.is_barrier = true;
 }
@@ -83,11 +85,13 @@ impl Analyzer<'_> {
         if query.relations[at].oid == 0 {
             return Ok(());
         }
+
         let table = self.relation_by_oid(query.relations[at].oid)?;
         let mark = query.row_marks.iter().find(|mark| mark.relation == at).copied();
         if mark.is_some() {
             query.relations[at].permissions.required |= Permissions::UPDATE;
         }
+
         if table.view.is_none() {
             return self.apply_policies(query, at, &table, active);
         }
@@ -98,6 +102,7 @@ impl Analyzer<'_> {
             return Err(recursion_error(&table));
         }
         self.check_unrestricted(&table)?;
+
         let Some(mut rows) = self.stored_view_query(&table)? else { return Ok(()) };
         if let Some(mark) = mark {
             self.lock_query(&mut rows, mark.strength, mark.wait)?;
@@ -105,6 +110,7 @@ impl Analyzer<'_> {
         active.push(table.oid);
         self.expand_relations(&mut rows, active)?;
         active.pop();
+
         let relation = &mut query.relations[at];
         relation.subquery = Some(Box::new(rows));
         relation.is_barrier = table.has_option("security_barrier");

@@ -32,7 +32,7 @@ const FORMER_COLUMNS: [(u32, &str, &str); 2] =
 
 /// Returns the attribute number and the type of a system column.
 pub(super) fn system_column(name: &str) -> Option<(i16, u32)> {
-    (1..).zip(SYSTEM_COLUMNS).find_map(|(number, (own, ty))| (own == name).then_some((-number, ty)))
+    (1..).zip(SYSTEM_COLUMNS).find_map(|(number, (column, ty))| (column == name).then_some((-number, ty)))
 }
 
 /// Returns true if the last part of a reference is `*`.
@@ -74,20 +74,23 @@ impl Analyzer<'_> {
         if let Some(variable) = self.variable_before(reference)? {
             return Ok(variable);
         }
+
         let parts = names(&reference.fields);
         let at = position(reference.location);
         let (qualifier, column) = match parts.split_last() {
             Some((column, qualifier)) if !ends_with_star(&reference.fields) => (qualifier, Some(*column)),
             _ => (&parts[..], None),
         };
+
         let item = self.qualified_item(qualifier, at)?.map(|(levels_up, item)| (levels_up, item.clone()));
-        let found = match (&item, column) {
+        let value = match (&item, column) {
             (Some((levels_up, item)), None) => Some(self.whole_row(item, *levels_up, at)?),
             (Some((levels_up, item)), Some(name)) => self.column_or_call(item, *levels_up, name, at)?,
             (None, Some(name)) if qualifier.is_empty() => self.column_or_row(name, at)?,
             (None, _) => None,
         };
-        match (self.variable_after(reference, found.as_ref())?.or(found), column) {
+
+        match (self.variable_after(reference, value.as_ref())?.or(value), column) {
             (Some(value), _) => Ok(value),
             (None, Some(name)) if item.is_some() || qualifier.is_empty() => {
                 Err(self.missing_column(qualifier.last().copied(), name, at))
@@ -138,15 +141,18 @@ impl Analyzer<'_> {
             }
             _ => return Ok(None),
         };
+
         for (levels_up, level) in self.levels() {
             let is_named = |item: &&Item| match table {
                 None => item.name == name,
-                Some(oid) => level.relation_of(item).is_some_and(|found| found.oid == oid && found.alias.is_none()),
+                Some(oid) => {
+                    level.relation_of(item).is_some_and(|relation| relation.oid == oid && relation.alias.is_none())
+                }
             };
-            let mut found = level.reachable().filter(|item| item.visibility.has_name()).filter(is_named);
-            let Some(item) = found.next() else { continue };
+            let mut items = level.reachable().filter(|item| item.visibility.has_name()).filter(is_named);
+            let Some(item) = items.next() else { continue };
             item.check_reachable(at)?;
-            if found.next().is_some() {
+            if items.next().is_some() {
                 let name = table.map_or_else(|| format!("\"{name}\""), |oid| oid.to_string());
                 return Err(error_at(SqlState::AMBIGUOUS_ALIAS, format!("table reference {name} is ambiguous"), at));
             }
@@ -157,8 +163,8 @@ impl Analyzer<'_> {
 
     fn item_column(&self, item: &Item, levels_up: usize, name: &str, at: Option<usize>) -> Result<Option<Expr>> {
         let Some(relation) = item.relation else {
-            let found = only_column(item.join_columns.iter().filter(|(own, _)| own == name), name, at)?;
-            return Ok(found.map(|(_, value)| join_column(value, levels_up, at)));
+            let joined = only_column(item.join_columns.iter().filter(|(column, _)| column == name), name, at)?;
+            return Ok(joined.map(|(_, value)| join_column(value, levels_up, at)));
         };
         self.relation_column(Var { relation, attnum: 0, levels_up }, item.has_system_columns, name, at)
     }
@@ -183,6 +189,7 @@ impl Analyzer<'_> {
         if let Some(column) = only_column(positions, name, at)? {
             return Ok(Some(relation.columns[column].reference(Var { attnum: column as i16 + 1, ..row }).at(at)));
         }
+
         let Some((attnum, ty)) = system_column(name).filter(|_| has_system_columns) else { return Ok(None) };
         let message = match self.level().place {
             Place::Check if ty != oid::OID => {
@@ -216,6 +223,7 @@ impl Analyzer<'_> {
             let row = JoinRow { alias: (!item.is_using_alias).then(|| item.name.clone()), names, fields };
             return Ok(Expr::new(ExprKind::JoinRow(Box::new(row)), oid::RECORD).at(at));
         };
+
         let row = Var { relation: index, attnum: 0, levels_up };
         let only_function = relation.function.as_ref().filter(|function| !function.ordinality);
         let ty = match (only_function.map(|function| &function.calls[..]), &relation.columns[..]) {

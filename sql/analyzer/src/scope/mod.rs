@@ -349,6 +349,7 @@ impl Analyzer<'_> {
             let relation = self.level().relation_of(item)?;
             (relation.oid != 0 && relation.alias.is_none()).then_some(relation.oid)
         };
+
         for a in one.iter().filter(|item| item.visibility.has_name()) {
             let mut namesakes = other.iter().filter(|b| b.visibility.has_name() && a.name == b.name);
             if namesakes.any(|b| table(a).zip(table(b)).is_none_or(|(a, b)| a == b)) {

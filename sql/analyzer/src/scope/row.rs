@@ -52,12 +52,14 @@ impl Analyzer<'_> {
             let Some(source) = column_source(var, &mut queries) else { return Ok(None) };
             row = source;
         }
+
         Ok(match &row.kind {
             _ if row.ty != oid::RECORD => self.composite_columns(row.ty)?,
             ExprKind::Var(var) => {
                 let relation = queries.iter().rev().nth(var.levels_up).and_then(|at| at.relations.get(var.relation));
-                relation
-                    .map(|found| relation_columns(found, 0, 0).map(|(name, value)| Column::of(name, &value)).collect())
+                relation.map(|relation| {
+                    relation_columns(relation, 0, 0).map(|(name, value)| Column::of(name, &value)).collect()
+                })
             }
             ExprKind::Row(fields, _) => {
                 Some(fields.iter().zip(1..).map(|(field, number)| Column::of(&format!("f{number}"), field)).collect())
@@ -88,8 +90,8 @@ impl Analyzer<'_> {
                 self.relation_column(*var, is_stored, name, at)
             }
             ExprKind::JoinRow(row) => {
-                let found = row.names.iter().zip(&row.fields).filter(|(own, _)| *own == name);
-                Ok(only_column(found, name, at)?.map(|(_, field)| field.clone()))
+                let namesakes = row.names.iter().zip(&row.fields).filter(|(field, _)| *field == name);
+                Ok(only_column(namesakes, name, at)?.map(|(_, field)| field.clone()))
             }
             _ => {
                 let fields = self.row_columns(row)?.unwrap_or_default();
@@ -147,6 +149,7 @@ impl Analyzer<'_> {
             }
             return Ok(items.flat_map(|item| self.item_columns(item, 0, at)).collect());
         }
+
         if let Some(variable) = self.variable_before(reference)? {
             return self.expand_row(variable);
         }
@@ -169,6 +172,7 @@ impl Analyzer<'_> {
             let columns = relation_columns(relation, var.relation, var.levels_up);
             return Ok(columns.map(|(name, value)| (name.to_owned(), value.at(row.location))).collect());
         }
+
         let fields = self.row_columns(&row)?.ok_or_else(|| {
             let message = match row.ty {
                 oid::RECORD => "record type has not been registered".to_owned(),

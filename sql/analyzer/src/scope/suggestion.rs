@@ -57,8 +57,9 @@ impl Analyzer<'_> {
         let has_column = |entry: &Entry<'_>| {
             let is_system = table.is_none() && system_column(name).is_some() && self.has_system_columns(entry.relation);
             table.is_none_or(|table| table == entry.relation.name)
-                && (is_system || entry.column_names().any(|own| own == name))
+                && (is_system || entry.column_names().any(|column| column == name))
         };
+
         match Vec::from_iter(self.entries().filter(has_column))[..] {
             [] => match &self.similar_columns(table, name)[..] {
                 [one] => error.with_hint(format!("Perhaps you meant to reference the column \"{one}\".")),
@@ -96,13 +97,14 @@ impl Analyzer<'_> {
         let mut candidates = Vec::new();
         for entry in self.entries() {
             let penalty = table.map_or(0, |table| edit_distance(table, &entry.relation.name));
-            for own in entry.column_names() {
-                let distance = edit_distance(own, name);
+            for column in entry.column_names() {
+                let distance = edit_distance(column, name);
                 if distance <= name.len() / 2 && distance + penalty <= MAX_DISTANCE {
-                    candidates.push((distance + penalty, format!("{}.{own}", entry.relation.name)));
+                    candidates.push((distance + penalty, format!("{}.{column}", entry.relation.name)));
                 }
             }
         }
+
         let best = candidates.iter().map(|(distance, _)| *distance).min();
         candidates.into_iter().filter(|(distance, _)| Some(*distance) == best).map(|(_, name)| name).collect()
     }
@@ -122,6 +124,7 @@ impl Analyzer<'_> {
                 return error_at(SqlState::SYNTAX_ERROR, message, at);
             }
         };
+
         let table = self.find_relation(schema, name).map(|table| table.oid);
         let is_meant = |Entry { relation, .. }: &Entry<'_>| {
             let is_with_query = schema.is_none() && relation.cte.as_ref().is_some_and(|cte| cte.name == name);
@@ -141,8 +144,9 @@ impl Analyzer<'_> {
                 );
             }
         };
+
         let by_alias = self.qualified_item(&[own_name], at).ok().flatten();
-        if own_name != name && by_alias.zip(item).is_some_and(|((_, found), item)| std::ptr::eq(found, item)) {
+        if own_name != name && by_alias.zip(item).is_some_and(|((_, aliased), item)| std::ptr::eq(aliased, item)) {
             return error.with_hint(format!("Perhaps you meant to reference the table alias \"{own_name}\"."));
         }
         let error = error.with_detail(out_of_reach(own_name));

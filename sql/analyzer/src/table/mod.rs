@@ -81,6 +81,7 @@ pub fn volatility(catalog: &dyn Catalog, expr: &Expr) -> Result<Volatility> {
         _ if pg::eval::is_mutable_json(expr) => Volatility::Stable,
         _ => Volatility::Immutable,
     };
+
     if let (ExprKind::Func(call), Some(row)) = (&expr.kind, &function)
         && let Some(missing @ 1..) = row.input_types.len().checked_sub(call.args.len())
     {
@@ -93,6 +94,7 @@ pub fn volatility(catalog: &dyn Catalog, expr: &Expr) -> Result<Volatility> {
             });
         }
     }
+
     expr.children().into_iter().try_fold(greatest, |greatest, child| Ok(greatest.max(volatility(catalog, child)?)))
 }
 
@@ -114,6 +116,7 @@ impl Analyzer<'_> {
         if place == Place::GeneratedColumn {
             self.check_generation(table, &expr, column.map_or("", |column| column.name))?;
         }
+
         let Some(AssignedColumn { name, ty, typmod }) = column else { return Ok(expr) };
         let from = expr.ty;
         let Some(mut assigned) = self.coerce(expr, ty, typmod, Coercion::Assignment, None)? else {
@@ -123,6 +126,7 @@ impl Analyzer<'_> {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
                 .with_hint("You will need to rewrite or cast the expression."));
         };
+
         if place == Place::GeneratedColumn {
             self.check_immutable_generation(&assigned)?;
         }
@@ -137,6 +141,7 @@ impl Analyzer<'_> {
             let message = format!("cannot use system column \"{name}\" in column generation expression");
             return Err(error_at(SqlState::INVALID_COLUMN_REFERENCE, message, at));
         }
+
         let is_generated = |number| number == 0 || table.column(number).is_some_and(|read| read.generated.is_some());
         if let Some((number, at)) = find_column(expr, is_generated) {
             return Err(match table.column(number) {
@@ -149,6 +154,7 @@ impl Analyzer<'_> {
                     .with_detail("This would cause the generated column to depend on its own value."),
             });
         }
+
         self.check_immutable_generation(expr)?;
         let Some((_, column)) = table.column_named(name).filter(|(_, column)| column.is_virtual) else { return Ok(()) };
         let refusal = |message: String, kind: &str, at| {
@@ -167,13 +173,13 @@ impl Analyzer<'_> {
                 None,
             ));
         }
+
         let of_user = expr.find(0, &mut |part, _| match called_function(part).and_then(object_of) {
             Some(_) => Some(("function", part.place())),
             None => definer_of_type(part.ty).map(|_| ("type", part.place())),
         });
-        of_user.map_or(Ok(()), |(kind, at)| {
-            Err(refusal(format!("generation expression uses user-defined {kind}"), kind, at))
-        })
+        let Some((kind, at)) = of_user else { return Ok(()) };
+        Err(refusal(format!("generation expression uses user-defined {kind}"), kind, at))
     }
 
     fn check_immutable_generation(&self, expr: &Expr) -> Result<()> {

@@ -46,6 +46,7 @@ fn build(
                 return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "cannot specify NULL in range bound"));
             }
         }
+
         for (pair, node) in all.windows(2).zip(nodes(list).skip(1)) {
             let word = match pair {
                 [RangeBoundValue::Min, next] if !matches!(next, RangeBoundValue::Min) => "MINVALUE",
@@ -57,6 +58,7 @@ fn build(
         }
         Ok(all)
     };
+
     Ok(match key.strategy {
         _ if bound.is_default => PartitionBound::Default,
         'r' => PartitionBound::Range { lower: edges(&bound.lowerdatums)?, upper: edges(&bound.upperdatums)? },
@@ -115,6 +117,7 @@ fn constant_text(runtime: &Runtime<'_>, part: &KeyPart, value: &Value) -> Result
     if value.is_null() {
         return Ok("NULL".to_owned());
     }
+
     let text = runtime.output(part.expr.ty, value)?;
     let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
     Ok(match (part.expr.ty, value) {
@@ -163,6 +166,7 @@ impl Analyzer<'_> {
         check_shape(key, written)?;
         let labels = self.partition_key_labels(key, parent, false)?;
         let mut bound = build(key, written, |node, at| self.bound_value(node, &key.parts[at], &labels[at]))?;
+
         let runtime = Runtime::for_analysis(self.session, self.catalog);
         if let Some(conflict) = siblings.conflict(&bound) {
             let other = |oid: u32| self.catalog.relation(oid).map(|table| table.name.clone()).unwrap_or_default();
@@ -199,6 +203,7 @@ impl Analyzer<'_> {
                 (BoundConflict::Empty(_), _) => Error::internal("only a range can be empty"),
             });
         }
+
         if let PartitionBound::List(values) = &mut bound {
             for value in std::mem::take(values) {
                 if !values.contains(&value) {
@@ -219,6 +224,7 @@ impl Analyzer<'_> {
             );
             return Err(error_at(SqlState::DATATYPE_MISMATCH, message, start_of(node)));
         };
+
         self.assign_collations(&mut expr)?;
         let runtime = Runtime::new(self.session, self.catalog, &NoHost);
         let value = Scalar::new(self.finish_expression(expr)?);

@@ -55,6 +55,7 @@ impl ConstraintBuilder<'_> {
                         _ => {}
                     }
                 }
+
                 values.sort_by(|left, right| self.order.compare(0, left, right));
                 let others = match Expr::connect(BoolOp::Or, ranges) {
                     Some(ranges) => [self.not_null()?, vec![ranges]].concat(),
@@ -86,6 +87,7 @@ impl ConstraintBuilder<'_> {
         let values = Vec::from_iter(values.iter().filter(|one| !one.is_null()));
         let element = self.constant(part, &Value::Null).ty;
         let array = self.catalog.type_of(element).filter(|row| !row.is_array()).map_or(0, |row| row.array);
+
         let equal = if values.len() > 1 && array != 0 {
             let operator = self.operator(part, EQUAL)?;
             let elements = values.iter().map(|value| self.constant(part, value));
@@ -98,6 +100,7 @@ impl ConstraintBuilder<'_> {
             let tests = values.iter().map(|value| self.comparison(0, EQUAL, value));
             Expr::connect(BoolOp::Or, tests.collect::<Result<Vec<_>>>()?)
         };
+
         let conditions = [self.null_test(part, has_null)?].into_iter().chain(equal);
         Ok(if has_null { Vec::from_iter(Expr::connect(BoolOp::Or, conditions)) } else { conditions.collect() })
     }
@@ -115,6 +118,7 @@ impl ConstraintBuilder<'_> {
                 _ => break,
             }
         }
+
         let fixed = conditions.len();
         conditions.extend(self.beyond(
             lower,

@@ -51,6 +51,7 @@ impl Analyzer<'_> {
         if strategy == 'l' && key.partParams.len() > 1 {
             return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
         }
+
         let mut parts = Vec::new();
         for element in nodes(&key.partParams) {
             let Node::PartitionElem(element) = element else { continue };
@@ -62,10 +63,12 @@ impl Analyzer<'_> {
             if is_new {
                 self.check_key_value(table, &expr, parts.len() + 1, position(element.location))?;
             }
+
             if !element.collation.is_empty() {
                 collation = self.collation_name(&names(&element.collation), None)?;
             }
             self.check_key_collation(expr.ty, collation)?;
+
             let class = self.key_class(expr.ty, &names(&element.opclass), strategy)?;
             let hash_function = self.check_key_class(&class)?;
             parts.push(KeyPart { expr, class: class.oid, collation, hash_function });
@@ -79,6 +82,7 @@ impl Analyzer<'_> {
             let expr = self.standalone(node, Place::PartitionKey, ExpressionScope::Table(table), None);
             return expr.map_err(|error| error.with_position(None));
         };
+
         let at = position(element.location);
         let Some((attnum, column)) = table.column_named(name) else {
             return Err(if SYSTEM_COLUMNS.contains(&name) {
@@ -91,6 +95,7 @@ impl Analyzer<'_> {
                 )
             });
         };
+
         let var = ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 });
         Ok(Expr::new(var, column.ty).with_typmod(column.typmod).with_collation(column.collation))
     }
@@ -104,12 +109,14 @@ impl Analyzer<'_> {
         if find_column(expr, |number| number < 0).is_some() {
             return Err(invalid("partition key expressions cannot contain system column references"));
         }
-        let is_read = |wanted: i16| find_column(expr, |number| number == 0 || number == wanted).is_some();
+
+        let is_read = |column: i16| find_column(expr, |number| number == 0 || number == column).is_some();
         let mut columns = (1..).zip(&table.columns);
         if let Some((_, column)) = columns.find(|(number, column)| column.generated.is_some() && is_read(*number)) {
             let detail = format!("Column \"{}\" is a generated column.", column.name);
             return Err(invalid("cannot use generated column in partition key").with_detail(detail).with_position(at));
         }
+
         if volatility(&**self.catalog, expr)? != Volatility::Immutable {
             return Err(invalid("functions in partition key expression must be marked IMMUTABLE"));
         }
@@ -119,10 +126,10 @@ impl Analyzer<'_> {
         if pg::types::is_of_extension(expr.ty) {
             return Err(unsupported("a partition key of a type of an extension"));
         }
-        match expr.find_local(&|part| part.ty == table.row_type) {
-            Some(_) => Err(unsupported("a partition key with the row type of its own table")),
-            None => Ok(()),
+        if expr.find_local(&|part| part.ty == table.row_type).is_some() {
+            return Err(unsupported("a partition key with the row type of its own table"));
         }
+        Ok(())
     }
 
     fn check_key_collation(&self, ty: u32, collation: u32) -> Result<()> {
@@ -153,13 +160,15 @@ impl Analyzer<'_> {
                     .with_hint(format!("You must specify a {class} or define a default {class} for the data type."))
             });
         }
+
         let (schemas, last) = self.search_schemas(name)?;
-        let found = schemas.into_iter().find_map(|schema| self.catalog.operator_class_named(method, schema, last));
-        let class = found.ok_or_else(|| {
+        let class = schemas.into_iter().find_map(|schema| self.catalog.operator_class_named(method, schema, last));
+        let class = class.ok_or_else(|| {
             let message =
                 format!("operator class \"{}\" does not exist for access method \"{method_name}\"", name.join("."));
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })?;
+
         if !self.is_binary_coercible(ty, class.input_type) {
             let message =
                 format!("operator class \"{}\" does not accept data type {}", name.join("."), self.type_text(ty));
@@ -178,11 +187,12 @@ impl Analyzer<'_> {
         if class.is_default {
             return Err(unsupported("a user-defined default operator class in a partition key"));
         }
+
         let ty = class.input_type;
         if class.method == HASH {
             let mut functions = self.catalog.family_functions(class.family).into_iter();
-            let found = functions.find(|row| (row.left, row.right, row.number) == (ty, ty, EXTENDED_HASH));
-            return found.map(|row| Some(row.function)).ok_or_else(|| {
+            let function = functions.find(|row| (row.left, row.right, row.number) == (ty, ty, EXTENDED_HASH));
+            return function.map(|row| Some(row.function)).ok_or_else(|| {
                 let name = &class.name;
 let ty = self.type_text(ty);
                 invalid(format!(
@@ -190,6 +200,7 @@ let ty = self.type_text(ty);
                 ))
             });
         }
+
         let operators = |class: &OperatorClass| {
             [1, 2, 3, 4, 5].map(|strategy| {
                 self.catalog.family_operator(class.family, class.input_type, class.input_type, strategy)
@@ -219,6 +230,7 @@ let ty = self.type_text(ty);
             }
             elements.push(text);
         }
+
         let strategy = match key.strategy {
             'h' => "HASH",
             'l' => "LIST",

@@ -22,7 +22,6 @@ impl Analyzer<'_> {
         clause: &ast::OnConflictClause,
         target: &WriteTarget,
     ) -> Result<ConflictClause> {
-        let mut conflict = ConflictClause::default();
         let at = position(clause.location);
         let excluded = match clause.action {
             OnConflictAction::ONCONFLICT_NOTHING => None,
@@ -33,6 +32,7 @@ impl Analyzer<'_> {
             }
             _ => return Err(error_at(SqlState::SYNTAX_ERROR, "syntax error at or near \"SELECT\"", at)),
         };
+
         if excluded.is_some() && clause.infer.is_none() {
             let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
             return Err(
@@ -43,6 +43,8 @@ impl Analyzer<'_> {
             let message = "ON CONFLICT is not supported with system catalog tables";
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
         }
+
+        let mut conflict = ConflictClause::default();
         if let Some(infer) = clause.infer.as_deref() {
             self.conflict_target(infer, target, &mut conflict)?;
         }
@@ -68,7 +70,9 @@ impl Analyzer<'_> {
             }
         }
         conflict.predicate = self.where_clause(infer.whereClause.as_ref(), Place::IndexPredicate, "WHERE")?;
-        let (Some(name), table) = (infer.conname.as_deref(), &target.table) else { return Ok(()) };
+
+        let Some(name) = infer.conname.as_deref() else { return Ok(()) };
+        let table = &target.table;
         let is_key = table.indexes.iter().any(|index| index.constraint != 0 && index.name == name);
         if !is_key && table.checks.iter().all(|(check, _)| check != name) {
             let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
@@ -94,10 +98,11 @@ impl Analyzer<'_> {
             (element.nulls_ordering != SortByNulls::SORTBY_NULLS_DEFAULT, "NULLS FIRST/LAST is"),
             (!element.opclassopts.is_empty(), "operator class options are"),
         ];
-        if let Some((_, what)) = refusal.iter().find(|(applies, _)| *applies) {
-            let message = format!("{what} not allowed in ON CONFLICT clause");
+        if let Some((_, subject)) = refusal.iter().find(|(applies, _)| *applies) {
+            let message = format!("{subject} not allowed in ON CONFLICT clause");
             return Err(error_at(SqlState::INVALID_COLUMN_REFERENCE, message, at));
         }
+
         let fields = vec![element.name.clone().map(Node::String)];
         let column = Node::ColumnRef(Box::new(ast::ColumnRef { fields, location }));
         let expr = self.expr(element.expr.as_ref().unwrap_or(&column), Place::IndexExpression)?;

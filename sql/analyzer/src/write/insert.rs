@@ -36,6 +36,7 @@ impl<'n> ColumnList<'n> {
             let whole = |(number, column)| ColumnTarget { number, column, indirection: &[], at: None };
             return Ok(ColumnList { parts: (1..).zip(&table.columns).map(whole).collect(), is_explicit: false });
         }
+
         let mut parts: Vec<ColumnTarget<'n>> = Vec::new();
         for item in res_targets(list) {
             let part = ColumnTarget::find(table, item)?;
@@ -89,6 +90,7 @@ impl Analyzer<'_> {
         self.with_clause(statement.withClause.as_deref())?;
         let target = self.write_target(statement.relation.as_deref())?;
         let columns = ColumnList::new(&target.table, &statement.cols)?;
+
         let mut modify = Modify { overriding: overriding(statement.r#override), ..Modify::new(WriteKind::Insert) };
         if let Some(Node::SelectStmt(source)) = &statement.selectStmt {
             let has_clauses = !source.sortClause.is_empty()
@@ -102,6 +104,7 @@ impl Analyzer<'_> {
                 _ => self.insert_rows(&source.valuesLists, &columns)?,
             };
         }
+
         // In the action of a rule, the remaining clauses do not see the rule's OLD and NEW.
         let outer = std::mem::take(&mut self.scopes.levels[0].names);
         self.expose(target.item.clone());
@@ -143,6 +146,7 @@ impl Analyzer<'_> {
             }
             rows.push(self.assign_row(values, columns)?.into_iter().map(|item| assigned_part(item.value)).collect());
         }
+
         let describe = |(at, value): (usize, &Expr)| Column {
             typmod: if rows.iter().all(|row| row[at].typmod == value.typmod) { value.typmod } else { -1 },
             collation: self.type_collation(value.ty),
@@ -150,6 +154,7 @@ impl Analyzer<'_> {
         };
         let described = Vec::from_iter(rows.iter().take(1).flatten().enumerate().map(describe));
         let values = (1..).zip(&described).map(|(attnum, column)| source_var(attnum, column)).collect();
+
         let name = "*VALUES*".to_owned();
         self.add_source(Relation { name, columns: described, values: Some(rows), ..Relation::default() });
         self.assign_row(values, columns)
@@ -170,6 +175,7 @@ impl Analyzer<'_> {
             };
             return Err(with_parentheses_hint(error, width, columns));
         }
+
         let assignments = self.with_present_casts(|analyzer| analyzer.assign_row(values, columns))?;
         for output in query.targets.iter_mut().filter(|output| output.expr.ty == oid::UNKNOWN) {
             if let ExprKind::Param(number) = output.expr.kind {

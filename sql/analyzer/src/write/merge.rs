@@ -31,6 +31,7 @@ impl Analyzer<'_> {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement"));
         }
         self.with_clause(statement.withClause.as_deref())?;
+
         let clauses = Vec::from_iter(nodes(&statement.mergeWhenClauses).filter_map(|node| match node {
             Node::MergeWhenClause(clause) => Some(&**clause),
             _ => None,
@@ -42,6 +43,7 @@ impl Analyzer<'_> {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             }
         }
+
         let target = self.write_target(statement.relation.as_deref())?;
         let unsupported = match target.table.kind {
             RelationKind::MaterializedView => Some("materialized views"),
@@ -53,6 +55,7 @@ impl Analyzer<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_detail(format!("This operation is not supported for {kind}.")));
         }
+
         self.analyze_from(&vec![statement.sourceRelation.clone()])?;
         if self.level().names.last().is_some_and(|source| source.name == target.item.name) {
             let message = format!("name \"{}\" specified more than once", target.item.name);
@@ -60,10 +63,12 @@ impl Analyzer<'_> {
                 .with_detail("The name is used both as MERGE target table and data source."));
         }
         self.expose(target.item.clone());
+
         let mut modify = Modify::new(WriteKind::Merge);
         let condition = required(statement.joinCondition.as_ref())?;
         modify.join_condition = Some(self.condition(condition, Place::JoinOn, "JOIN/ON")?);
         self.returning(statement.returningClause.as_deref(), &target, &mut modify)?;
+
         let names = self.level().names.clone();
         for clause in clauses {
             let hidden = match match_kind(clause) {
@@ -71,7 +76,9 @@ impl Analyzer<'_> {
                 MatchKind::NotMatchedBySource => 0..names.len() - 1,
                 MatchKind::NotMatchedByTarget => names.len() - 1..names.len(),
             };
-            self.level_mut().names[hidden].iter_mut().for_each(|item| item.visibility = Visibility::Hidden);
+            for item in &mut self.level_mut().names[hidden] {
+                item.visibility = Visibility::Hidden;
+            }
             modify.actions.push(self.when_clause(clause, &target)?);
             self.level_mut().names.clone_from(&names);
         }

@@ -75,6 +75,7 @@ impl Analyzer<'_> {
             Node::MergeStmt(merge) => analyzer.merge(merge),
             _ => Err(Error::internal("a statement was taken for a write")),
         })?;
+
         query.modify = Some(Box::new(modify));
         self.assign_query_collations(&mut query)?;
         Ok(Some(query))
@@ -83,11 +84,13 @@ impl Analyzer<'_> {
     /// Makes the target relation 0 of the level. No name finds it yet.
     fn write_target(&mut self, name: Option<&ast::RangeVar>) -> Result<WriteTarget> {
         let name = required(name)?;
-        let is_named = |(own, _): &&(String, u32)| name.schemaname.is_none() && name.relname.as_deref() == Some(own);
-        if let Some((own, _)) = self.source.transition_tables.iter().find(is_named) {
-            let message = format!("relation \"{own}\" cannot be the target of a modifying statement");
+        let is_named =
+            |(transition, _): &&(String, u32)| name.schemaname.is_none() && name.relname.as_deref() == Some(transition);
+        if let Some((transition, _)) = self.source.transition_tables.iter().find(is_named) {
+            let message = format!("relation \"{transition}\" cannot be the target of a modifying statement");
             return Err(pg::Error::new(pg::SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let table = self.open_table(name)?;
         let item = self.add_table(&table, name.alias.as_deref(), !name.inh)?;
         Ok(WriteTarget { table, item })
@@ -129,8 +132,9 @@ impl Analyzer<'_> {
         let reference = ast::ColumnRef { fields: vec![Some(Node::String(name.into()))], location: -1 };
         let variable = match self.variable_before(&reference)? {
             None => self.variable_after(&reference, None)?,
-            found => found,
+            variable => variable,
         };
+
         let constant = || Expr::constant(Value::text(name), oid::TEXT, -1, None);
         let cursor = variable.filter(|variable| variable.ty == oid::REFCURSOR).unwrap_or_else(constant);
         let table = self.level().query.relations.first().map_or(0, |target| target.oid);
@@ -149,6 +153,7 @@ impl Analyzer<'_> {
                 value => values.push(self.expr_or_default(value, Place::UpdateSource)?),
             }
         }
+
         let mut assignments = Vec::new();
         for (item, value) in res_targets(list).zip(values) {
             let part =
@@ -182,6 +187,7 @@ impl Analyzer<'_> {
                 return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, start_of(source)));
             }
         };
+
         if usize::try_from(multiple.ncolumns) != Ok(values.len()) {
             let message = "number of columns does not match number of values";
             return Err(error_at(SqlState::SYNTAX_ERROR, message, start_of(source)));

@@ -39,11 +39,13 @@ impl Analyzer<'_> {
             }
             *row = self.add_returned_row(name, target);
         }
+
         for (row, name) in [(&mut modify.old_row, "old"), (&mut modify.new_row, "new")] {
             if row.is_none() && !self.is_relation_name(name) {
                 *row = self.add_returned_row(name, target);
             }
         }
+
         let place = if modify.kind == WriteKind::Merge { Place::MergeReturning } else { Place::Returning };
         let mut targets = self.target_list(&clause.exprs, place)?;
         if targets.is_empty() {
@@ -51,6 +53,7 @@ impl Analyzer<'_> {
             return Err(error_at(SqlState::SYNTAX_ERROR, "RETURNING must have at least one column", at));
         }
         self.resolve_unknown_targets(&mut targets)?;
+
         self.level_mut().query.targets = targets;
         self.level_mut().names.truncate(visible);
         Ok(())

@@ -80,10 +80,14 @@ impl Analyzer<'_> {
         let word = |text: &str| Some(Node::String(text.into()));
         let width_error =
             || error_at(SqlState::SYNTAX_ERROR, "subquery must return only one column", position(location));
-        if matches!(&call.query, Some(Node::SelectStmt(select)) if select.larg.is_none() && select.valuesLists.is_empty() && select.targetList.is_empty())
+        if let Some(Node::SelectStmt(select)) = &call.query
+            && select.larg.is_none()
+            && select.valuesLists.is_empty()
+            && select.targetList.is_empty()
         {
             return Err(width_error());
         }
+
         let column = Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![word("q"), word("a")], location }));
         let element = ast::JsonValueExpr { raw_expr: Some(column), formatted_expr: None, format: call.format.clone() };
         let clauses = ast::JsonAggConstructor { output: call.output.clone(), location, ..Default::default() };
@@ -91,6 +95,7 @@ impl Analyzer<'_> {
         let arg = Some(Box::new(element));
         let aggregate = ast::JsonArrayAgg { constructor, arg, absent_on_null: call.absent_on_null };
         let val = Some(Node::JsonArrayAgg(Box::new(aggregate)));
+
         let alias = Some(Box::new(ast::Alias { aliasname: Some("q".into()), colnames: vec![word("a")] }));
         let source = ast::RangeSubselect { subquery: call.query.clone(), alias, lateral: false };
         let subselect = Some(Node::SelectStmt(Box::new(ast::SelectStmt {
@@ -98,6 +103,7 @@ impl Analyzer<'_> {
             fromClause: vec![Some(Node::RangeSubselect(Box::new(source)))],
             ..Default::default()
         })));
+
         let kind = ast::SubLinkType::EXPR_SUBLINK;
         let expr = self.sublink(&ast::SubLink { subLinkType: kind, subselect, location, ..Default::default() })?;
         if matches!(&expr.kind, ExprKind::SubLink(link) if link.query.relations.iter().any(|rows| rows.columns.len() != 1))
@@ -181,6 +187,7 @@ impl Analyzer<'_> {
         let built = built_type(returning);
         let format_at = output_format(call.output).1;
         let func = aggregate.map(|clauses| self.json_aggregate(&mut call, clauses, built)).transpose()?;
+
         let value = Expr::new(ExprKind::CaseTest, built);
         let coercion = match returning.ty {
             ty if ty == built => None,
@@ -190,6 +197,7 @@ impl Analyzer<'_> {
                 Some(cast.ok_or_else(|| self.json_cast_error(built, ty, format_at))?)
             }
         };
+
         let Constructor { kind, args, unique, absent_on_null, location, .. } = call;
         let node =
             JsonCtor { kind, args, func, returning, unique, absent_on_null, coercion, format: Default::default() };
@@ -209,25 +217,24 @@ impl Analyzer<'_> {
         let args = std::mem::take(&mut call.args);
         let at = position(call.location);
         let filter = self.where_clause(clauses.agg_filter.as_ref(), Place::Filter, "FILTER")?.map(Box::new);
+
         let Some(over) = &clauses.over else {
-            let aggregate = {
-                let (direct, order, distinct, star, variadic, levels_up) = Default::default();
-                Aggref {
-                    oid,
-                    kind: b'n',
-                    nargs: args.len(),
-                    args,
-                    filter,
-                    direct,
-                    order,
-                    distinct,
-                    star,
-                    variadic,
-                    levels_up,
-                }
+            let aggregate = Aggref {
+                oid,
+                kind: b'n',
+                nargs: args.len(),
+                args,
+                filter,
+                direct: Vec::new(),
+                order: Vec::new(),
+                distinct: Vec::new(),
+                star: false,
+                variadic: false,
+                levels_up: 0,
             };
             return self.aggregate_call(aggregate, &clauses.agg_order, false, ty, at);
         };
+
         if !clauses.agg_order.is_empty() {
             let message = "aggregate ORDER BY is not implemented for window functions";
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
@@ -246,6 +253,7 @@ impl Analyzer<'_> {
             let message = "cannot use JSON FORMAT ENCODING clause for non-bytea input types";
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, format_at));
         }
+
         let is_string = value.ty == oid::UNKNOWN || self.is_string_type(value.ty);
         if is_string { self.to_type(value, oid::TEXT, -1, "IS JSON") } else { Ok(value) }
     }
@@ -257,6 +265,7 @@ impl Analyzer<'_> {
             let message = format!("cannot use type {} in IS JSON predicate", self.type_text(expr.ty));
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
+
         let item = nth(
             &[JsonItemType::Any, JsonItemType::Object, JsonItemType::Array, JsonItemType::Scalar],
             test.item_type.0,

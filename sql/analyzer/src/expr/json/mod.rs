@@ -137,6 +137,7 @@ impl Analyzer<'_> {
             let message = "JSON ENCODING clause is only allowed for bytea input type";
             return Err(error_at(SqlState::DATATYPE_MISMATCH, message, format_at));
         }
+
         let has_format = format.kind != JsonFormatKind::Default;
         let is_json = matches!(raw.ty, oid::JSON | oid::JSONB);
         let is_string = self.is_string_type(raw.ty);
@@ -155,6 +156,7 @@ impl Analyzer<'_> {
         if raw.ty == target {
             return Ok(raw);
         }
+
         let source = if decodes && raw.ty == oid::BYTEA { recode(CONVERT_FROM, raw, format) } else { raw };
         let formatted =
             match self.coerce_as(source.clone(), (target, -1), Coercion::Explicit, CastForm::Implicit, at)? {
@@ -181,10 +183,12 @@ impl Analyzer<'_> {
             let kind = if name.setof { "SETOF types" } else { "pseudo-types" };
             return Err(refusal(&format!("returning {kind} is not supported in SQL/JSON functions"), None));
         }
+
         let (format, at) = output_format(output);
         if format.kind == JsonFormatKind::Default {
             return Ok(Some(JsonReturning { typmod, ..returning_type(ty) }));
         }
+
         let holds_text = matches!(ty, oid::BYTEA | oid::JSON | oid::JSONB) || self.is_string_type(ty);
         match format.encoding {
             _ if !holds_text && !formats_any_type => {

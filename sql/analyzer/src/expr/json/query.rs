@@ -42,6 +42,7 @@ fn check_clauses(call: &ast::JsonFuncExpr) -> Result<()> {
             ("JSON_QUERY()", "formatted", words, &[Null, Empty, EmptyArray, EmptyObject, Default])
         }
     };
+
     let (format, format_at) = output_format(call.output.as_deref());
     if op != JsonExprOp::Query && format != JsonFormat::default() {
         let message = format!("cannot specify FORMAT JSON in RETURNING clause of {function}");
@@ -52,6 +53,7 @@ fn check_clauses(call: &ast::JsonFuncExpr) -> Result<()> {
         let message = "SQL/JSON QUOTES behavior must not be specified when WITH WRAPPER is used";
         return Err(error_at(SqlState::SYNTAX_ERROR, message, position(call.location)));
     }
+
     for (event, clause) in [("EMPTY", &call.on_empty), ("ERROR", &call.on_error)] {
         let Some(clause) = clause else { continue };
         if behavior_kind(clause) != Error && !allowed.contains(&behavior_kind(clause)) {
@@ -90,6 +92,7 @@ impl Analyzer<'_> {
         let formatted = row.map_or_else(|| self.json_document(call.context_item.as_deref()), Ok)?;
         let path = self.json_path(call.pathspec.as_ref())?;
         let passing = self.json_variables(&call.passing)?;
+
         let op = function_of(call);
         let (natural_type, fallback) = match op {
             JsonExprOp::Exists => (oid::BOOL, Behavior::False),
@@ -104,6 +107,7 @@ impl Analyzer<'_> {
         } else if call.column_name.is_some() {
             returning.format = returning_type(returning.ty).format;
         }
+
         let is_converted = returning.ty != natural_type || omits_quotes;
         let io_coercion = is_converted && is_scalar && self.base_type(returning.ty) == returning.ty;
         let on_empty = match op {
@@ -173,6 +177,7 @@ impl Analyzer<'_> {
             Behavior::True | Behavior::False => Expr::constant(Value::Bool(kind == Behavior::True), oid::BOOL, -1, at),
             Behavior::Null | Behavior::Empty | Behavior::Unknown => Expr::constant(Value::Null, oid::INT4, -1, at),
         };
+
         let from = value.ty;
         let value_at = value.place();
         let (expr, coerce) = match value.as_const() {
@@ -208,16 +213,17 @@ impl Analyzer<'_> {
         } else if value.first_set_call().is_some() {
             "DEFAULT expression must not return a set"
         } else {
-            let own = if let ExprKind::Collate(_, named) = value.kind { named } else { self.type_collation(value.ty) };
-            let wanted = self.type_collation(ty);
-            if own == 0 || wanted == 0 || own == wanted {
+            let actual =
+                if let ExprKind::Collate(_, named) = value.kind { named } else { self.type_collation(value.ty) };
+            let expected = self.type_collation(ty);
+            if actual == 0 || expected == 0 || actual == expected {
                 return Ok(value);
             }
-            let [own, wanted] =
-                [own, wanted].map(|oid| self.catalog.collation(oid).map(|row| row.name.clone()).unwrap_or_default());
+            let [actual, expected] = [actual, expected]
+                .map(|oid| self.catalog.collation(oid).map(|row| row.name.clone()).unwrap_or_default());
             let message = "collation of DEFAULT expression conflicts with RETURNING clause";
             let error = error_at(SqlState::COLLATION_MISMATCH, message, value.place());
-            return Err(error.with_detail(format!("\"{own}\" versus \"{wanted}\"")));
+            return Err(error.with_detail(format!("\"{actual}\" versus \"{expected}\"")));
         };
         Err(error_at(SqlState::DATATYPE_MISMATCH, fault, value.place()))
     }

@@ -29,17 +29,19 @@ fn columns_of(list: &ast::List) -> impl Iterator<Item = &ast::JsonTableColumn> {
 }
 
 /// Fails with 42712 if two columns or paths have the same name.
-fn check_names<'n>(list: &'n ast::List, taken: &mut BTreeSet<&'n str>) -> Result<()> {
+fn check_names<'n>(list: &'n ast::List, used_names: &mut BTreeSet<&'n str>) -> Result<()> {
     for column in columns_of(list) {
         let (name, location) = match &column.pathspec {
             Some(path) if column.coltype == ColumnKind::JTC_NESTED => (&path.name, path.name_location),
             _ => (&column.name, column.location),
         };
-        if let Some(name) = name.as_deref().filter(|name| !taken.insert(name)) {
+        if let Some(name) = name.as_deref()
+            && !used_names.insert(name)
+        {
             let message = format!("duplicate JSON_TABLE column or path name: {name}");
             return Err(error_at(SqlState::DUPLICATE_ALIAS, message, position(location)));
         }
-        check_names(&column.columns, taken)?;
+        check_names(&column.columns, used_names)?;
     }
     Ok(())
 }
@@ -63,10 +65,12 @@ impl Analyzer<'_> {
             let error = error_at(SqlState::SYNTAX_ERROR, "invalid ON ERROR behavior", position(clause.location));
             return Err(error.with_detail("Only EMPTY [ ARRAY ] or ERROR is allowed in the top-level ON ERROR clause."));
         }
+
         let path = required(table.pathspec.as_deref())?;
         check_names(&table.columns, &mut path.name.as_deref().into_iter().collect())?;
         let context = self.json_document(table.context_item.as_deref())?;
         let passing = self.json_variables(&table.passing)?;
+
         let mut state = TableState {
             passing: &table.passing,
             raises_errors: on_error == Error,
@@ -74,6 +78,7 @@ impl Analyzer<'_> {
             columns: Vec::new(),
         };
         let plan = self.json_table_level(path, &table.columns, &mut state)?;
+
         let columns = Vec::from_iter(
             state.columns.iter().map(|column| self.table_function_column(&column.name, column.ty, column.typmod)),
         );
@@ -94,10 +99,11 @@ impl Analyzer<'_> {
         let ExprKind::Const(path) = self.json_path(path.string.as_ref())?.kind else {
             return Err(Error::internal("a path of JSON_TABLE is no constant"));
         };
-        let (nested, own): (Vec<_>, Vec<_>) =
+
+        let (nested, plain): (Vec<_>, Vec<_>) =
             columns_of(list).partition(|column| column.coltype == ColumnKind::JTC_NESTED);
         let first = state.columns.len();
-        for column in own {
+        for column in plain {
             let name = required(column.name.as_ref())?.to_string();
             let expr = if column.coltype != ColumnKind::JTC_FOR_ORDINALITY {
                 Some(self.json_table_value(column, &name, state.passing)?)
@@ -114,6 +120,7 @@ impl Analyzer<'_> {
             state.columns.push(JsonTableColumn { name, ty, typmod, expr });
         }
         let columns = first..state.columns.len();
+
         let mut children = Vec::new();
         for level in nested {
             let path = required(level.pathspec.as_deref())?;
@@ -142,6 +149,7 @@ impl Analyzer<'_> {
             ColumnKind::JTC_REGULAR if !is_structured && !has_query_clause => ast::JsonExprOp::JSON_VALUE_OP,
             _ => ast::JsonExprOp::JSON_QUERY_OP,
         };
+
         let ast::JsonTableColumn {
             typeName: type_name,
             format,
