@@ -239,7 +239,7 @@ impl Server {
             spawn: Arc::new(self.tasks.clone()),
             columnar: Some(Arc::new(self.query_engines.0.clone())),
             spill: self.query_engines.1.clone(),
-            background: background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).ok(),
+            background: background::runtime(pg::stack::THREAD_STACK_BYTES).ok(),
         });
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
         while let Err(error) = sql_node.start().await {
@@ -369,7 +369,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_stack_size(syntax::parse::THREAD_STACK_BYTES)
+        .thread_stack_size(pg::stack::THREAD_STACK_BYTES)
         .on_thread_start(raftstore::driver::become_worker)
         .build()
 }
@@ -425,9 +425,8 @@ fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
 /// the spill space of the first.
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
-    let background =
-        background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).context("starting background threads")?;
-    let bulk = background::bulk_runtime(syntax::parse::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
+    let background = background::runtime(pg::stack::THREAD_STACK_BYTES).context("starting background threads")?;
+    let bulk = background::bulk_runtime(pg::stack::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
     let folder = Some(data_dir.spill()?);
     let limits = Limits { foreground: Some(bulk), background: Some(background) };
     let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), folder));

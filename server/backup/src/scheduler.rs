@@ -91,9 +91,8 @@ pub fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> BoxFuture<'_
 impl Scheduler {
     /// Runs the scheduler on a thread of its own, until `stopping` turns true or its sender is dropped.
     pub fn start(self, mut stopping: watch::Receiver<bool>) -> std::io::Result<()> {
-        let runtime = background::bulk_runtime(syntax::parse::THREAD_STACK_BYTES)?;
-        let thread =
-            std::thread::Builder::new().name("backups".to_owned()).stack_size(syntax::parse::THREAD_STACK_BYTES);
+        let runtime = background::bulk_runtime(pg::stack::THREAD_STACK_BYTES)?;
+        let thread = std::thread::Builder::new().name("backups".to_owned()).stack_size(pg::stack::THREAD_STACK_BYTES);
         let run = move || {
             runtime.block_on(async {
                 tokio::select! {

@@ -1,6 +1,6 @@
 //! `flaredb start`: runs one node until it gets SIGTERM or SIGINT.
 
-use std::path::PathBuf;
+use std::{panic::resume_unwind, path::PathBuf, thread};
 
 use clap::Args;
 use futures::FutureExt;
@@ -35,7 +35,13 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     let settings = command.options.over_file(command.config.as_deref())?.settle()?;
     let data_dir = settings.data_dir.clone();
     let runtime = runtime()?;
-    let outcome = runtime.block_on(run_node(settings));
+
+    // Loading the catalog analyses stored definitions, which may be too deep for the stack of the main thread.
+    let outcome = thread::scope(|scope| -> anyhow::Result<()> {
+        let builder = thread::Builder::new().name("node".to_owned()).stack_size(pg::stack::THREAD_STACK_BYTES);
+        let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings)))?;
+        node.join().unwrap_or_else(|panic| resume_unwind(panic))
+    });
     match outcome.as_ref().err().and_then(Restart::after) {
         Some(restart) => restart.execute(&data_dir),
         None => outcome,

@@ -9,13 +9,14 @@ use pg::{
     Error, Result, Runtime, SessionSnapshot, SqlState, Value,
     catalog::{Catalog, Function, Relation, StoredSql},
     oid,
+    stack::{MAX_DEPTH, too_deep},
     tree::Expr,
 };
 
 use crate::{
     lookups::{Lookup, Lookups, clock_probe_shift},
     scope::Scopes,
-    syntax::{MAX_DEPTH, error_at, too_deep},
+    syntax::error_at,
 };
 
 /// The state of one analysis.
@@ -174,12 +175,24 @@ impl<'a> Analyzer<'a> {
 
     /// Runs one step of a recursion. Fails with 54001 if the nesting is too deep.
     pub(crate) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        if self.nesting >= MAX_DEPTH {
+        self.nested_by(1, work)
+    }
+
+    /// Like [`Self::nested`], for a query, a join or a set operation.
+    pub(crate) fn nested_relation<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        // The planner needs far more stack for one of these than for a level of an expression.
+        const LEVELS: usize = 4;
+        self.nested_by(LEVELS, work)
+    }
+
+    fn nested_by<T>(&mut self, levels: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        if self.nesting + levels > MAX_DEPTH {
             return Err(too_deep());
         }
-        self.nesting += 1;
+
+        self.nesting += levels;
         let result = work(self);
-        self.nesting -= 1;
+        self.nesting -= levels;
         result
     }
 

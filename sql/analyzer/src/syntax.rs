@@ -5,9 +5,6 @@ use pg::{
     ast::{List, Node},
 };
 
-/// The deepest nesting of expressions and queries.
-pub(crate) const MAX_DEPTH: usize = 1100;
-
 /// Converts the location of a node to a byte offset in the statement's text.
 pub(crate) fn position(location: i32) -> Option<usize> {
     usize::try_from(location).ok()
@@ -40,12 +37,6 @@ pub(crate) fn names(list: &List) -> Vec<&str> {
 
 /// Returns the byte offset at which an expression starts.
 pub(crate) fn start_of(node: &Node) -> Option<usize> {
-    start_within(node, MAX_DEPTH)
-}
-
-/// Like [`start_of`], but descends at most `depth` levels, since the expression may prove too deep for the stack.
-fn start_within(node: &Node, depth: usize) -> Option<usize> {
-    let start_of = |inner: &Node| start_within(inner, depth.checked_sub(1)?);
     let leftmost =
         |location: i32, first: Option<&Node>| position(location).into_iter().chain(first.and_then(start_of)).min();
     match node {
@@ -93,9 +84,4 @@ fn start_within(node: &Node, depth: usize) -> Option<usize> {
         Node::JsonIsPredicate(node) => leftmost(node.location, node.expr.as_ref()),
         _ => None,
     }
-}
-
-/// Returns the error for a statement that is nested too deeply.
-pub(crate) fn too_deep() -> Error {
-    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
 }

@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;
-use syntax::copy::{Kind, Layout};
+
+use crate::options::{Kind, Layout};
 
 use super::bad_format;
 
@@ -151,12 +152,7 @@ fn decode_escape(rest: &[u8]) -> (Option<u8>, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(sql: &str) -> SqlResult<CopyStatement> {
-        let Command::Copy(copy) = parse_one(sql)? else { panic!("no COPY") };
-        Ok(std::sync::Arc::unwrap_or_clone(copy))
-    }
-    use syntax::{Command, CopyStatement, parse_one};
+    use crate::options::parse;
 
     fn text(field: &Bytes) -> String {
         String::from_utf8_lossy(field).into_owned()

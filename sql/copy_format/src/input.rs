@@ -6,16 +6,13 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, opaque, text, values},
 };
-use syntax::{
-    CopyStatement,
-    copy::{Header, Kind, Layout},
-    scalar::{Env, Scalar, TypedScalar, assignment, default},
-};
+use scalar::{Env, Scalar, TypedScalar, assignment, default};
 use table::write::Target;
 
 use super::{bad_format, columns_of, fields, forced_columns, lines::Lines, tuples::Tuples};
 use crate::{
     name_parser::NameParser,
+    options::{CopyStatement, Header, Kind, Layout},
     recode::{self, StreamDecoder},
 };
 

@@ -11,26 +11,29 @@
 //!
 //! [`recode`] converts between UTF-8 and a client's encoding, also for the parameters and rows of other statements.
 //!
-//! Not here: the statement's syntax and options ([`syntax::copy`]), where rows come from and go (the crate `session`).
+//! [`options`] validates the statement's options. Not here: where rows come from and go (the crate `session`).
 
 mod fields;
 mod input;
 mod lines;
 mod name_parser;
+pub mod options;
 mod out;
 pub mod recode;
 mod tuples;
 
 pub use input::{Input, InputLine};
 pub use name_parser::NameParser;
+pub use options::CopyStatement;
 pub use out::{CopyMessages, RowWriter};
 
 use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
-use syntax::copy::Columns;
 use table::codec::row::MAX_ROW_BYTES;
+
+use self::options::Columns;
 
 /// Maximum bytes of a COPY line or binary tuple. It fits the largest row even if each byte is a four-byte escape.
 pub const MAX_LINE_BYTES: usize = 4 * MAX_ROW_BYTES;

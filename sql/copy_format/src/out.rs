@@ -6,7 +6,8 @@ use catalog::{
     error::SqlResult,
     types::{ColumnType, Datum, Format, FormatSettings, binary, text},
 };
-use syntax::copy::{Header, Kind, Layout};
+
+use crate::options::{Header, Kind, Layout};
 
 use super::{forced_columns, tuples::SIGNATURE};
 

@@ -28,7 +28,7 @@
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
 //! ```
 //!
-//! A thread that runs a statement needs a large stack: analysis and evaluation recurse on the statement's nesting.
+//! A thread that runs a statement needs a large [`stack`]: analysis and evaluation recurse on the statement's nesting.
 //!
 //! Tables, transactions and sessions are outside this crate. Functions reach them through [`Host`].
 
@@ -54,6 +54,7 @@ mod query;
 mod redaction;
 pub mod relations;
 mod runtime;
+pub mod stack;
 pub mod statement;
 pub mod tree;
 pub mod trigger_functions;
@@ -85,15 +86,15 @@ pub use functions::{
 };
 
 pub use functions::call_scope::COPY_ROWS;
-pub use functions::call_stack::{CALL_STACK_BYTES, StackGuard, is_in_user_function, user_function_calls};
+pub use functions::call_stack::{StackGuard, is_in_user_function, user_function_calls};
 pub use lower::{lower_expr, written_form};
 pub use parse::{
     control, copy,
     copy::Copy,
     cursor,
     cursor::{CursorMotion, DeclareCursor, Fetch},
-    inner,
-    inner::{Execute, Explain, Inner, Prepare},
+    explain, inner,
+    inner::{Explain, Inner, Prepare},
     maintenance, parsed,
     parsed::{Kind, ParsedStatement, TableName, first_parameter, parse, quoted},
     passwords::without_passwords,
@@ -105,7 +106,7 @@ pub use query::current_of;
 pub use redaction::{Redaction, error_object_name};
 pub use runtime::{Functions, Runtime, ValueStream, clear_function_cache, install_functions, may_contain_time};
 pub use rupg_common::{Category as ErrorCategory, Error, Level, Object as ErrorObject, Result, SqlState};
-pub use rupg_sql::{Lexer, Value as TokenValue, character, nodes as ast, token};
+pub use rupg_sql::{Lexer, Token, Value as TokenValue, character, nodes as ast, token};
 pub use rupg_types::{
     Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Record, Value, oid, xml_name,
 };

@@ -9,7 +9,7 @@
 //!   … AS OF SYSTEM TIME 1767225600000.7                      a cluster timestamp: ms since 1970, logical counter
 //! ```
 //!
-//! sqlparser does not accept the clause in these places, so it is removed from the tokens before parsing. The time is
+//! PostgreSQL's grammar lacks the clause, so a statement that it refuses is parsed again without the clause. The time is
 //! resolved to a timestamp only when the statement runs, by PD's clock.
 
 use std::time::Duration;
@@ -18,8 +18,10 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
+use pg::{Token, token};
 use proto::Timestamp;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
+
+use crate::tokens::{blank_out, find_clause, is_character, is_identifier, tokenize};
 
 /// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,101 +36,45 @@ pub enum AsOfTime {
     Nearby,
 }
 
-/// A parsed AS OF SYSTEM TIME clause: its time, and its span in the statement's text.
-pub type Clause = (AsOfTime, Span);
+/// The keywords that begin the clause.
+const KEYWORDS: [u16; 4] = [token::AS, token::OF, token::SYSTEM_P, token::TIME];
 
-/// Returns whether `sql` may contain AS OF SYSTEM TIME. This cheap test can give false positives.
-pub fn may_have_clause(sql: &str) -> bool {
-    sql.as_bytes().windows(6).any(|word| word.eq_ignore_ascii_case(b"system"))
+/// Returns the time of a statement's clause, and the text with blanks in place of the clause. Returns `None` if there is
+/// no clause outside parentheses. Fails with 42601 without a time, and with 0A000 for a parameter.
+pub(crate) fn take_clause(sql: &str) -> SqlResult<Option<(AsOfTime, String)>> {
+    let tokens = tokenize(sql);
+    let begins_clause = |rest: &[Token<'_>]| rest.iter().take(KEYWORDS.len()).map(|token| token.kind).eq(KEYWORDS);
+    let Some(at) = find_clause(&tokens, begins_clause) else { return Ok(None) };
+
+    let (time, end) = parse_time(sql, &tokens[at + KEYWORDS.len()..])?;
+    Ok(Some((time, blank_out(sql, tokens[at].start..end))))
 }
 
-/// Removes the AS OF SYSTEM TIME clause from a statement's tokens, unless it is inside parentheses. Returns the
-/// remaining tokens and the clause.
-pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option<Clause>)> {
-    let mut rest = Vec::with_capacity(tokens.len());
-    let mut as_of_time = None;
-    let mut depth = 0_usize;
-    let mut at = 0;
-    while let Some(token) = tokens.get(at) {
-        match &token.token {
-            Token::LParen => depth += 1,
-            Token::RParen => depth = depth.saturating_sub(1),
-            _ if depth == 0 => {
-                if let Some(behind) = match_as_of_clause(&tokens, at) {
-                    let (time, end) = parse_time(&tokens, behind)?;
-                    let place = tokens[at..end].iter().fold(token.span, |place, token| place.union(&token.span));
-                    if as_of_time.replace((time, place)).is_some() {
-                        return Err(SqlError::syntax("AS OF SYSTEM TIME is said twice"));
-                    }
-                    at = end;
-                    continue;
-                }
-            }
-            _ => {}
+/// Parses the time with which `tokens` begin. Also returns the byte offset of its end in `sql`.
+fn parse_time(sql: &str, tokens: &[Token<'_>]) -> SqlResult<(AsOfTime, usize)> {
+    let contents = |string: &Token<'_>| string.text().unwrap_or_default().to_owned();
+    match tokens {
+        [string, ..] if string.kind == token::SCONST => Ok((AsOfTime::Text(contents(string)), string.end)),
+        [keyword, string, ..] if keyword.kind == token::INTERVAL && string.kind == token::SCONST => {
+            Ok((AsOfTime::Interval(contents(string)), string.end))
         }
-        rest.push(token.clone());
-        at += 1;
-    }
-    Ok((rest, as_of_time))
-}
-
-/// Returns `sql` with its AS OF SYSTEM TIME clause replaced by blanks, so that error positions stay the same.
-pub fn without_clause(sql: &str, clause: Span) -> String {
-    let at = |place: Location| characters(sql, place.line as usize, place.column as usize).unwrap_or(1) as usize;
-    let place = at(clause.start)..at(clause.end);
-    sql.chars().zip(1..).map(|(letter, at)| if place.contains(&at) { ' ' } else { letter }).collect()
-}
-
-/// Returns the first non-whitespace token from `at` on, with its index.
-fn next_token(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, &Token)> {
-    let rest = tokens.iter().enumerate().skip(at);
-    rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !matches!(token, Token::Whitespace(_)))
-}
-
-fn match_keyword(tokens: &[TokenWithSpan], at: usize, keyword: &str) -> Option<usize> {
-    match next_token(tokens, at)? {
-        (at, Token::Word(Word { value, quote_style: None, .. })) if value.eq_ignore_ascii_case(keyword) => Some(at + 1),
-        _ => None,
-    }
-}
-
-/// If the clause begins at `at`, returns the index after `AS OF SYSTEM TIME`.
-fn match_as_of_clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
-    // The clause's span must not include the whitespace before it.
-    if matches!(tokens.get(at)?.token, Token::Whitespace(_)) {
-        return None;
-    }
-    ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, keyword| match_keyword(tokens, at, keyword))
-}
-
-fn parse_time(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize)> {
-    let quoted = |at: usize| match next_token(tokens, at) {
-        Some((at, Token::SingleQuotedString(text))) => Some((text.clone(), at + 1)),
-        _ => None,
-    };
-    if let Some((text, end)) = quoted(at) {
-        return Ok((AsOfTime::Text(text), end));
-    }
-    if let Some((text, end)) = match_keyword(tokens, at, "INTERVAL").and_then(quoted) {
-        return Ok((AsOfTime::Interval(text), end));
-    }
-    if let Some(end) = match_follower_read(tokens, at) {
-        return Ok((AsOfTime::Nearby, end));
-    }
-    match next_token(tokens, at) {
-        Some((at, Token::Number(text, _))) => Ok((AsOfTime::Number(text.clone()), at + 1)),
-        Some((_, Token::Placeholder(_))) => Err(SqlError::unsupported("a parameter behind AS OF SYSTEM TIME")),
+        [name, open, close, ..]
+            if is_identifier(name, "follower_read_timestamp")
+                && is_character(open, b'(')
+                && is_character(close, b')') =>
+        {
+            Ok((AsOfTime::Nearby, close.end))
+        }
+        [number, ..] if matches!(number.kind, token::ICONST | token::FCONST) => {
+            Ok((AsOfTime::Number(sql[number.start..number.end].to_owned()), number.end))
+        }
+        [parameter, ..] if parameter.kind == token::PARAM => {
+            Err(SqlError::unsupported("a parameter behind AS OF SYSTEM TIME"))
+        }
         _ => {
             Err(SqlError::syntax("AS OF SYSTEM TIME needs a time in quotes, an INTERVAL or a timestamp of the cluster"))
         }
     }
-}
-
-/// If the tokens from index `at` on are `follower_read_timestamp()`, returns the index of the token after them.
-fn match_follower_read(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
-    let (open, parenthesis) = next_token(tokens, match_keyword(tokens, at, "follower_read_timestamp")?)?;
-    let (close, end) = next_token(tokens, open + 1)?;
-    (matches!(parenthesis, Token::LParen) && matches!(end, Token::RParen)).then_some(close + 1)
 }
 
 fn invalid_time(text: &str) -> SqlError {
@@ -219,12 +165,6 @@ fn interval_micros(text: &str) -> Option<i64> {
         any = true;
     }
     any.then_some(sum)
-}
-
-/// Converts a 1-based line and column to a 1-based character position.
-pub(crate) fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
-    let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
-    u32::try_from(before + column).ok()
 }
 
 #[cfg(test)]

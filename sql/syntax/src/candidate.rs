@@ -1,18 +1,31 @@
 //! Tells from the tree of PostgreSQL's grammar whether a statement may become a key plan. Pure logic, without I/O.
 //!
-//! The test only saves the work of sqlparser and of the key-plan compiler, which decides. So it may accept too much, but
-//! must accept whatever that compiler does.
+//! The test keeps large statements from sqlparser, and saves the work of the key-plan compiler, which decides. So it may
+//! accept too much. A statement that it refuses goes to the analyser.
 
-use pg::ast::{A_Expr_Kind, Node};
+use pg::{
+    ParsedStatement,
+    ast::{A_Expr_Kind, Node},
+};
+
+/// The longest candidate, in bytes. It admits a prepared INSERT of some hundred rows, and bounds sqlparser's tree.
+const MAX_BYTES: usize = 64 << 10;
+/// The most operands of one AND or OR in a candidate. sqlparser nests them.
+const MAX_CONDITIONS: usize = 64;
 
 /// The built-in functions that a key plan can call.
 pub const FUNCTIONS: &[&str] = &["now", "transaction_timestamp", "nextval"];
 /// The built-in operators that a key plan can apply.
 pub const OPERATORS: &[&str] = &["=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/", "%"];
 
-/// Returns false if the statement has a clause or an expression that no key plan has.
-pub(crate) fn may_be_key_plan(statement: &Node) -> bool {
-    match statement {
+/// Returns false if the statement is large, or has a clause or an expression that no key plan has.
+pub(crate) fn may_be_key_plan(statement: &ParsedStatement) -> bool {
+    let (text, _) = statement.source();
+    if text.len() > MAX_BYTES {
+        return false;
+    }
+
+    match statement.node() {
         Node::SelectStmt(select) => {
             matches!(select.fromClause[..], [Some(Node::RangeVar(_))])
                 && select.withClause.is_none()
@@ -48,7 +61,7 @@ fn is_simple(node: &Option<Node>) -> bool {
     match node {
         Node::List(items) => items.iter().all(is_simple),
         Node::ResTarget(target) => is_simple(&target.val),
-        Node::BoolExpr(logical) => logical.args.iter().all(is_simple),
+        Node::BoolExpr(logical) => logical.args.len() <= MAX_CONDITIONS && logical.args.iter().all(is_simple),
         Node::TypeCast(cast) => is_simple(&cast.arg),
         Node::A_Expr(operation) => {
             let is_supported = match operation.kind {

@@ -4,10 +4,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::PgType,
 };
-use pg::{Inner, copy::RawCopyOption};
-use planner::explain::{Format, Options};
+use pg::{
+    Inner,
+    ast::Node,
+    copy::RawCopyOption,
+    explain::{Format, Options},
+};
 
-use super::{Command, copy, parse_one};
+use super::{Command, parse_one};
 
 /// A statement nested in EXPLAIN or PREPARE.
 #[derive(Clone, Debug)]
@@ -58,11 +62,10 @@ pub struct PrepareStatement {
 pub struct ExecuteStatement {
     /// The name of the prepared statement.
     pub name: String,
-    /// The text of the statement.
+    /// The text of the statement, to which the locations in `arguments` refer.
     pub text: String,
-    /// For each argument sqlparser's tree, whose value can often be computed without a plan. It is `None` if only
-    /// PostgreSQL's grammar can read the statement.
-    pub arguments: Vec<Option<sqlparser::ast::Expr>>,
+    /// The expressions of the arguments.
+    pub arguments: Vec<Node>,
 }
 
 impl InnerStatement {
@@ -80,19 +83,10 @@ pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResul
     Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options, is_generic })
 }
 
-/// Parses an EXPLAIN without options by reading only `rest`, the query or write with which `sql` ends. Returns `None` if
-/// the grammar must read the whole statement, for example to report an error.
-pub(crate) fn parse_plain_explain(sql: &str, rest: &str) -> Option<ExplainStatement> {
-    let inner = InnerStatement::parse(Inner::from_offset(sql, sql.len() - rest.len())).ok()?;
-    let (options, is_generic) = explain_options(&[]).ok()?;
-    let is_valid = matches!(inner.command, Command::Rows(_) | Command::Sql(_, Some(_)));
-    is_valid.then_some(ExplainStatement { inner, options, is_generic })
-}
-
 /// Converts the options of EXPLAIN. Also returns whether GENERIC_PLAN is on.
 fn explain_options(given: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
     let last = |name: &str| given.iter().rfind(|option| option.name == name);
-    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean_option);
+    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), RawCopyOption::boolean);
     let analyze = is_on("analyze", false)?;
     given.iter().try_for_each(|option| check_option(option, analyze))?;
     let options = Options {
@@ -113,7 +107,7 @@ fn explain_options(given: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
 }
 
 fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
-    match &*copy::string_option(option)? {
+    match &*option.text()? {
         "text" => Ok(Format::Text),
         "json" => Ok(Format::Json),
         "yaml" => Ok(Format::Yaml),
@@ -127,7 +121,7 @@ fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
 
 /// Returns whether the option SERIALIZE asks for any format.
 fn serialize_option(option: &RawCopyOption) -> SqlResult<bool> {
-    match copy::string_option(option).as_deref() {
+    match option.text().as_deref() {
         Ok("off" | "none") => Ok(false),
         Ok("text" | "binary") | Err(_) => Ok(true),
         Ok(other) => {
@@ -139,7 +133,7 @@ fn serialize_option(option: &RawCopyOption) -> SqlResult<bool> {
 
 /// Validates one option of EXPLAIN. BUFFERS, MEMORY, SERIALIZE and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
-    let is_on = || if option.name == "serialize" { serialize_option(option) } else { copy::boolean_option(option) };
+    let is_on = || if option.name == "serialize" { serialize_option(option) } else { Ok(option.boolean()?) };
     match option.name.as_str() {
         "wal" | "timing" | "serialize" if is_on()? && !analyze => {
             let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
@@ -152,11 +146,15 @@ fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     }
 }
 
-/// Converts the parsed EXECUTE `sql`, which sqlparser has declined.
-pub(crate) fn parse_execute(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExecuteStatement> {
-    let pg::Execute { name, arguments } =
-        pg::Execute::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
-    Ok(ExecuteStatement { name, text: sql.to_owned(), arguments: vec![None; arguments.len()] })
+/// Converts a parsed EXECUTE.
+pub(crate) fn parse_execute(parsed: &pg::ParsedStatement) -> SqlResult<ExecuteStatement> {
+    let Node::ExecuteStmt(execute) = parsed.node() else { return Err(SqlError::internal("no EXECUTE")) };
+    let (text, _) = parsed.source();
+    Ok(ExecuteStatement {
+        name: execute.name.as_deref().unwrap_or_default().to_owned(),
+        text: text.to_owned(),
+        arguments: execute.params.iter().flatten().cloned().collect(),
+    })
 }
 
 /// Converts the parsed PREPARE `sql`, and parses the statement within it.

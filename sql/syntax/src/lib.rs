@@ -1,35 +1,30 @@
 //! Splits and parses a client's text into statements. Pure logic, without I/O.
 //!
-//! Statements are read by PostgreSQL's grammar in the crate `pg`. Simple queries and writes also go to sqlparser, because
-//! key plans are compiled from its tree. The result is a [`Command`].
+//! Statements are read by PostgreSQL's grammar in the crate `pg`. Small, simple queries and writes also go to sqlparser,
+//! because key plans are compiled from its tree. The result is a [`Command`].
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `split`, `parse` | the statements of a message, and the parser of each |
-//! | `candidate` | which statements may become key plans |
-//! | `operator_chains` | the limits that protect the parsers' stacks |
+//! | `split`, `parse` | the statements of a message, and the command of each |
+//! | `candidate`, `row_lock`, `identifier` | which statements may become key plans, and how sqlparser reads them |
 //! | `normalise` | a statement's text without its constants, for the plan cache and the statistics |
-//! | `as_of`, `split_points`, `namespace_grant` | FlareDB's own syntax |
-//! | `copy`, `cursor`, `inner` | statements that hold another statement |
-//! | `scalar` | the expressions of key plans, and constant ones in DDL |
+//! | `as_of`, `split_points`, `namespace_grant` | FlareDB's own syntax, which `tokens` finds |
+//! | `cursor`, `inner` | statements that hold or name another statement |
 //!
-//! Not here: names and types (`pg`), plans (`session`, `planner`).
+//! Not here: names and types (`analyzer`), the limits on nesting ([`pg::stack`]), plans (`session`, `planner`).
 
 pub mod as_of;
 pub mod candidate;
-pub mod copy;
 pub mod cursor;
 pub mod identifier;
 pub mod inner;
 pub mod namespace_grant;
 pub mod normalise;
-pub mod operator_chains;
 pub mod parse;
 pub mod row_lock;
-pub mod scalar;
 pub mod split;
 pub mod split_points;
-pub mod type_names;
+mod tokens;
 
 use std::sync::Arc;
 
@@ -37,7 +32,6 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use sqlparser::ast;
 
 pub use self::as_of::{AsOfTime, NEARBY};
-pub use self::copy::CopyStatement;
 pub use self::cursor::DeclareStatement;
 pub use self::inner::{ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
 pub use self::parse::parse_one;
@@ -70,8 +64,8 @@ pub enum Command {
     /// DDL or another utility statement, as a parse tree of PostgreSQL's grammar rather than of sqlparser.
     Utility(Arc<pg::ParsedStatement>),
     /// A SELECT, INSERT, UPDATE or DELETE that sqlparser has read, and that may therefore become a key plan.
-    /// Also holds the tree of PostgreSQL's grammar, if that has read the statement already.
-    Sql(Arc<ast::Statement>, Option<Arc<pg::ParsedStatement>>),
+    /// Also holds the tree of PostgreSQL's grammar.
+    Sql(Arc<ast::Statement>, Arc<pg::ParsedStatement>),
     /// A statement that controls the transaction or the session, such as BEGIN, SHOW or LISTEN.
     Control(Arc<pg::control::ControlStatement>),
     /// An EXECUTE of a prepared statement.
@@ -87,6 +81,6 @@ pub enum Command {
     Declare(Arc<DeclareStatement>),
     /// A FETCH or MOVE on a cursor.
     Fetch(Arc<pg::Fetch>),
-    /// A COPY FROM STDIN or COPY TO STDOUT statement.
-    Copy(Arc<CopyStatement>),
+    /// A COPY statement, whose options have not been validated.
+    Copy(Arc<pg::ParsedStatement>),
 }

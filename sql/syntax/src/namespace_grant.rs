@@ -7,6 +7,7 @@
 //! ```
 
 use analyzer::ddl::{RoleName, RoleStatement};
+use pg::token;
 use sqlparser::{
     dialect::PostgreSqlDialect,
     keywords::Keyword,
@@ -14,10 +15,16 @@ use sqlparser::{
     tokenizer::Token,
 };
 
-use super::identifier::folded;
+use super::{
+    identifier::folded,
+    tokens::{find_clause, is_identifier, tokenize},
+};
 
 /// Parses a GRANT or REVOKE … ON NAMESPACE. Returns `None` for any other text.
 pub fn parse(sql: &str) -> Option<RoleStatement> {
+    let names_namespace = |rest: &[pg::Token<'_>]| matches!(rest, [on, kind, ..] if on.kind == token::ON && is_identifier(kind, "namespace"));
+    find_clause(&tokenize(sql), names_namespace)?;
+
     parse_grant_or_revoke(&mut Parser::new(&PostgreSqlDialect {}).try_with_sql(sql).ok()?).ok()
 }
 

@@ -48,12 +48,12 @@ fn push_unless_blank<'a>(statement: &'a str, statements: &mut Vec<&'a str>) {
 }
 
 /// Returns whether the text has only blanks and comments.
-pub fn is_blank(sql: &str) -> bool {
+fn is_blank(sql: &str) -> bool {
     skip_blank(sql).is_empty()
 }
 
 /// Returns the text after any leading blanks and comments.
-pub fn skip_blank(sql: &str) -> &str {
+pub(crate) fn skip_blank(sql: &str) -> &str {
     let bytes = sql.as_bytes();
     let mut at = 0;
     while at < bytes.len() {
@@ -126,7 +126,7 @@ fn comment_end(bytes: &[u8], at: usize) -> usize {
     at.min(bytes.len())
 }
 
-pub(crate) fn is_word_byte(byte: u8) -> bool {
+fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
 

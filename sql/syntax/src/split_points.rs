@@ -12,21 +12,23 @@
 //! parentheses, and the two parts are parsed separately.
 
 use analyzer::ddl::{CreateTable, Ddl, Utility};
-use catalog::error::{SqlError, SqlResult};
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::token;
 use sqlparser::{
     ast::{Expr, ObjectName},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
     keywords::Keyword,
     parser::{Parser, ParserError},
-    tokenizer::{Token, TokenWithSpan, Tokenizer},
+    tokenizer::{Token, TokenWithSpan},
 };
 
 use super::{
-    Command,
-    as_of::characters,
-    operator_chains,
-    parse::{MAX_DEPTH, parse_one, syntax},
+    Command, parse_one,
+    tokens::{blank_out, find_clause, is_identifier, tokenize},
 };
+
+/// The most tokens of a SPLIT clause. That is enough for the most split points, and bounds the depth of sqlparser's tree.
+const MAX_CLAUSE_TOKENS: usize = 20_000;
 
 /// A statement with a SPLIT clause.
 #[derive(Clone, Debug)]
@@ -72,59 +74,49 @@ pub enum SplitPoints {
     },
 }
 
-/// Parses a statement with a SPLIT clause; `None` if it has none. `database` is the session's database.
+/// Parses a statement with a SPLIT clause; `None` if it has none. `database` is the session's database. Fails with
+/// 42601, and with 54000 if the clause is too long.
 pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
-    // The regular parser reports lexical errors.
-    let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location() else { return Ok(None) };
+    let tokens = tokenize(sql);
     let Some(at) = find_split_clause(&tokens) else { return Ok(None) };
-    let (head, tail) = tokens.split_at(at);
-    operator_chains::check_chain_lengths(&tokens)?;
-    let mut parser = parser(head);
-    let target = if parser.parse_keyword(Keyword::ALTER) {
-        parse_alter_target(parser).map_err(|error| syntax(error, sql))?
+    if tokens.len() - at > MAX_CLAUSE_TOKENS {
+        let message = format!("a SPLIT clause may have at most {MAX_CLAUSE_TOKENS} tokens");
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+
+    let head = &sql[..tokens[at].start];
+    let target = if tokens[0].kind == token::ALTER {
+        parse_alter_target(head).map_err(|error| syntax_error(error, head))?
     } else {
-        parse_create_target(&text_before(sql, &tokens[at]), database)?
+        parse_create_target(head, database)?
     };
-    Ok(Some(SplitStatement { target, borders: parse_split_points(tail).map_err(|error| syntax(error, sql))? }))
+
+    let clause = blank_out(sql, 0..head.len());
+    let borders = parse_split_points(&clause).map_err(|error| syntax_error(error, &clause))?;
+    Ok(Some(SplitStatement { target, borders }))
 }
 
 /// Returns a statement's text without its SPLIT clause, or `None` if it has none.
 pub fn without_clause(sql: &str) -> Option<String> {
-    let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
-    Some(text_before(sql, &tokens[find_split_clause(&tokens)?]))
-}
-
-/// Returns the text before a token.
-fn text_before(sql: &str, token: &TokenWithSpan) -> String {
-    let position = characters(sql, token.span.start.line as usize, token.span.start.column as usize).unwrap_or(1);
-    String::from_iter(sql.chars().take(position as usize - 1))
+    let tokens = tokenize(sql);
+    let at = find_split_clause(&tokens)?;
+    Some(sql[..tokens[at].start].to_owned())
 }
 
 fn is_word(token: &TokenWithSpan, word: &str) -> bool {
     matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
 }
 
-/// Returns the index of the first `SPLIT AT` or `SPLIT INTO` outside of parentheses.
-fn find_split_clause(tokens: &[TokenWithSpan]) -> Option<usize> {
-    let mut depth = 0;
-    for (at, token) in tokens.iter().enumerate() {
-        match &token.token {
-            Token::LParen => depth += 1,
-            Token::RParen => depth -= 1,
-            _ if depth == 0 && is_word(token, "split") => {
-                let next = tokens[at + 1..].iter().find(|t| !matches!(t.token, Token::Whitespace(_)))?;
-                if is_word(next, "at") || is_word(next, "into") {
-                    return Some(at);
-                }
-            }
-            _ => {}
-        }
+/// Returns the index of the first `SPLIT AT` or `SPLIT INTO` outside of parentheses, in a CREATE or an ALTER.
+fn find_split_clause(tokens: &[pg::Token<'_>]) -> Option<usize> {
+    if !matches!(tokens.first()?.kind, token::CREATE | token::ALTER) {
+        return None;
     }
-    None
-}
 
-fn parser(tokens: &[TokenWithSpan]) -> Parser<'static> {
-    Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens.to_vec())
+    find_clause(tokens, |rest| match rest {
+        [first, second, ..] => is_identifier(first, "split") && matches!(second.kind, token::AT | token::INTO),
+        _ => false,
+    })
 }
 
 fn expect_end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
@@ -145,8 +137,10 @@ fn parse_create_target(sql: &str, database: &str) -> SqlResult<Target> {
     Err(SqlError::syntax("syntax error: SPLIT belongs to CREATE TABLE, ALTER TABLE or ALTER INDEX"))
 }
 
-/// Parses the relation that follows ALTER.
-fn parse_alter_target(mut parser: Parser<'_>) -> Result<Target, ParserError> {
+/// Parses the ALTER TABLE or ALTER INDEX before the clause.
+fn parse_alter_target(sql: &str) -> Result<Target, ParserError> {
+    let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(sql)?;
+    parser.expect_keyword(Keyword::ALTER)?;
     let table = parser.parse_keyword(Keyword::TABLE);
     if !table {
         parser.expect_keyword(Keyword::INDEX)?;
@@ -157,8 +151,8 @@ fn parse_alter_target(mut parser: Parser<'_>) -> Result<Target, ParserError> {
     Ok(if table { Target::Table { name, if_exists } } else { Target::Index { name, if_exists } })
 }
 
-fn parse_split_points(tail: &[TokenWithSpan]) -> Result<SplitPoints, ParserError> {
-    let mut parser = parser(tail);
+fn parse_split_points(clause: &str) -> Result<SplitPoints, ParserError> {
+    let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(clause)?;
     parser.next_token();
     let borders = if parser.parse_keyword(Keyword::AT) {
         parser.expect_keyword(Keyword::VALUES)?;
@@ -186,10 +180,41 @@ fn parse_between(parser: &mut Parser<'_>) -> Result<Option<Box<(Expr, Expr)>>, P
     Ok(Some(Box::new((low, parser.parse_subexpr(tighter)?))))
 }
 
+/// Converts sqlparser's error to PostgreSQL's wording, with the position taken from its message.
+fn syntax_error(error: ParserError, sql: &str) -> SqlError {
+    let text = match error {
+        ParserError::RecursionLimitExceeded => return SqlError::too_complex(),
+        ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
+    };
+    let (what, place) = text.rsplit_once(" at Line: ").unwrap_or((&text, ""));
+    let position = error_position(place, sql);
+    let error = match what.rsplit_once("found: ") {
+        Some((expected, "EOF")) => {
+            SqlError::syntax("syntax error at end of input").with_detail(expected.trim_end_matches(", ").to_owned())
+        }
+        Some((expected, found)) => SqlError::syntax(format!("syntax error at or near \"{found}\""))
+            .with_detail(expected.trim_end_matches(", ").to_owned()),
+        None => SqlError::syntax(format!("syntax error: {what}")),
+    };
+    match position {
+        Some(position) => error.with_position(position),
+        None => error,
+    }
+}
+
+/// Converts the end of a parser message, such as `3, Column: 7`, to a 1-based character position.
+fn error_position(place: &str, sql: &str) -> Option<u32> {
+    let (line, column) = place.split_once(", Column: ")?;
+    let line: usize = line.trim().parse().ok()?;
+    let column: usize = column.trim().parse().ok()?;
+
+    let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
+    u32::try_from(before + column).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use catalog::error::SqlState;
 
     fn one(sql: &str) -> SplitStatement {
         parse(sql, "postgres").expect("it parses").expect("it has a clause")
@@ -223,7 +248,7 @@ mod tests {
             "CREATE TABLE t (a int) SPLIT INTO many",
             "ALTER TABLE t SPLIT INTO 3 BETWEEN 1",
             "ALTER TABLE t SPLIT INTO 3 rest",
-            "DROP TABLE t SPLIT INTO 3",
+            "CREATE SCHEMA s SPLIT INTO 3",
         ] {
             assert_eq!(parse(sql, "postgres").expect_err(sql).sqlstate, SqlState::SYNTAX_ERROR, "{sql}");
         }

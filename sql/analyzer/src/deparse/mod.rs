@@ -140,9 +140,16 @@ impl<'a> Deparser<'a> {
     /// so a text with markers is written again under that path, which qualifies the built-in names that they hide.
     fn with_marked_path(&self, write: impl Fn(&Deparser<'_>) -> Result<String>) -> Result<String> {
         let text = write(self)?;
-        if !self.is_stored() || aliases::marked_ids(&text).is_empty() {
+        if !self.is_stored() {
             return Ok(text);
         }
+
+        // A stored text spells out casts, so it may be too deep to be read again although its statement was not.
+        pg::parse::nesting::check_depth(&text)?;
+        if aliases::marked_ids(&text).is_empty() {
+            return Ok(text);
+        }
+
         let path = self.catalog.search_path(&self.session.clone().with_markers(&text).schemas);
         write(&Deparser { path, ..self.clone() })
     }

@@ -46,7 +46,11 @@ impl Analyzer<'_> {
             return Ok(());
         }
         let text = match Deparser::stored(self.catalog).statement(query, Rows::None) {
-            Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Ok(()),
+            Err(error)
+                if [SqlState::FEATURE_NOT_SUPPORTED, SqlState::STATEMENT_TOO_COMPLEX].contains(&error.state()) =>
+            {
+                return Ok(());
+            }
             text => text?,
         };
         let fault = match analyze_again(self.catalog, &text, self.parameter_types()?) {

@@ -4,13 +4,14 @@ use pg::{
     Error, Result, SqlState, Value,
     ast::{A_Indices, A_Indirection, Node},
     oid,
+    stack::{MAX_DEPTH, too_deep},
     tree::{Expr, ExprKind, Subscript},
 };
 
 use crate::{
     analyzer::Analyzer,
     resolve::Coercion,
-    syntax::{error_at, start_of, too_deep},
+    syntax::{error_at, start_of},
 };
 
 /// The most dimensions of an array.
@@ -32,12 +33,6 @@ pub(super) fn star_error(at: Option<usize>) -> Error {
 
 /// The number of steps after a value for which the depth of the tree is not measured.
 const FEW_STEPS: usize = 2;
-/// The greatest depth that steps may give to an expression.
-const MAX_STEP_DEPTH: usize = 1000;
-
-fn depth(expr: &Expr) -> usize {
-    1 + expr.children().into_iter().map(depth).max().unwrap_or(0)
-}
 
 impl Analyzer<'_> {
     pub(super) fn selection(&mut self, node: &A_Indirection) -> Result<Expr> {
@@ -54,7 +49,7 @@ impl Analyzer<'_> {
         at: Option<usize>,
     ) -> Result<Expr> {
         // Each step adds a level to the tree without a level of recursion here.
-        if steps.len() > FEW_STEPS && depth(&value) + steps.len() > MAX_STEP_DEPTH {
+        if steps.len() > FEW_STEPS && value.depth() + steps.len() > MAX_DEPTH {
             return Err(too_deep());
         }
 

@@ -37,7 +37,7 @@ impl Analyzer<'_> {
     pub(crate) fn analyze_from_item(&mut self, node: &Node) -> Result<(FromItem, Vec<Item>)> {
         let index = self.level().query.relations.len();
         let item = match node {
-            Node::JoinExpr(join) => return self.nested(|this| this.join(join)),
+            Node::JoinExpr(join) => return self.nested_relation(|this| this.join(join)),
             Node::RangeVar(name) => self.named_item(name)?,
             Node::RangeSubselect(subquery) => self.subquery_item(subquery)?,
             Node::RangeTableSample(sample) => self.sampled_item(sample)?,

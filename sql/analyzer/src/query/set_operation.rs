@@ -31,6 +31,12 @@ fn refuse_locking(select: &SelectStmt) -> Result<()> {
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
+/// Returns whether an operand has clauses that make it a query of its own.
+fn has_own_clauses(select: &SelectStmt) -> bool {
+    let has_limits = select.limitOffset.is_some() || select.limitCount.is_some();
+    has_limits || !select.sortClause.is_empty() || select.withClause.is_some()
+}
+
 /// Returns references to the result columns of an operation, which stand in the place of the first operand's.
 pub(super) fn result_references(operation: &SetOp) -> impl Iterator<Item = Expr> {
     (1..).zip(operation.columns.iter().zip(&operation.collations)).map(|(attnum, (&(ty, typmod), &collation))| {
@@ -78,10 +84,8 @@ impl Analyzer<'_> {
         }
         refuse_locking(select)?;
 
-        let has_limits = select.limitOffset.is_some() || select.limitCount.is_some();
-        let has_clauses = has_limits || !select.sortClause.is_empty() || select.withClause.is_some();
-        if select.op != SetOperation::SETOP_NONE && !has_clauses {
-            let (operation, columns) = self.nested(|this| this.combine(select, false))?;
+        if select.op != SetOperation::SETOP_NONE && !has_own_clauses(select) {
+            let (operation, columns) = self.nested_relation(|this| this.combine(select, false))?;
             return Ok((SetTree::Op(Box::new(operation)), columns));
         }
 
@@ -92,13 +96,37 @@ impl Analyzer<'_> {
     }
 
     fn combine(&mut self, select: &SelectStmt, is_recursive: bool) -> Result<(SetOp, Vec<Expr>)> {
+        // The planner flattens a chain of UNIONs, so the chain is read in a loop, and does not count as nesting.
+        let is_union = |select: &SelectStmt| select.op == SetOperation::SETOP_UNION;
+        let mut earlier_unions = Vec::new();
+        let mut leftmost = required(select.larg.as_deref())?;
+        while is_union(select) && is_union(leftmost) && !has_own_clauses(leftmost) {
+            refuse_locking(leftmost)?;
+            earlier_unions.push(leftmost);
+            leftmost = required(leftmost.larg.as_deref())?;
+        }
+
+        let mut left = self.set_operand(leftmost)?;
+        for earlier in earlier_unions.into_iter().rev() {
+            let (operation, columns) = self.add_right_operand(earlier, left, false)?;
+            left = (SetTree::Op(Box::new(operation)), columns);
+        }
+        self.add_right_operand(select, left, is_recursive)
+    }
+
+    /// Analyses the operation `select`, whose left operand has been analysed.
+    fn add_right_operand(
+        &mut self,
+        select: &SelectStmt,
+        (left, left_columns): Operand,
+        is_recursive: bool,
+    ) -> Result<(SetOp, Vec<Expr>)> {
         let (kind, construct) = match select.op {
             SetOperation::SETOP_UNION => (SetKind::Union, "UNION"),
             SetOperation::SETOP_INTERSECT => (SetKind::Intersect, "INTERSECT"),
             _ => (SetKind::Except, "EXCEPT"),
         };
 
-        let (left, left_columns) = self.set_operand(required(select.larg.as_deref())?)?;
         let work = if is_recursive { self.describe_work_table(&left_columns)? } else { None };
         let (right, right_columns) = self.set_operand(required(select.rarg.as_deref())?)?;
         if left_columns.len() != right_columns.len() {

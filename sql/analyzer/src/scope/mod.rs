@@ -18,11 +18,8 @@ use pg::{
 
 use crate::{
     Analyzer, Place,
-    syntax::{error_at, names, position, too_deep},
+    syntax::{error_at, names, position},
 };
-
-/// The deepest nesting of queries. The planner needs far more stack for a query than for an expression.
-const MAX_LEVELS: usize = 300;
 
 /// The queries around the expression that is being analysed.
 pub(crate) struct Scopes {
@@ -280,11 +277,8 @@ impl Analyzer<'_> {
 
     /// Runs `work` in a new query level. Returns its result and the query that it has built there.
     pub(crate) fn with_level<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<(T, Query)> {
-        if self.depth() >= MAX_LEVELS {
-            return Err(too_deep());
-        }
         self.scopes.levels.push(Level::default());
-        let result = self.nested(work);
+        let result = self.nested_relation(work);
         let query = self.scopes.levels.pop().map(|level| level.query).unwrap_or_default();
         Ok((result?, query))
     }

@@ -8,7 +8,6 @@ use catalog::{
     types::{Decimal, PgType},
 };
 use proptest::prelude::*;
-use syntax::{Command, parse_one};
 
 use super::*;
 use crate::RowWriter;
@@ -44,10 +43,7 @@ fn three() -> Target {
 }
 
 fn statement(sql: &str) -> Arc<CopyStatement> {
-    match parse_one(sql).unwrap() {
-        Command::Copy(copy) => copy,
-        other => panic!("{other:?} is no COPY"),
-    }
+    Arc::new(crate::options::parse(sql).unwrap())
 }
 
 fn read(target: Target, sql: &str, chunks: &[&[u8]]) -> SqlResult<Vec<Vec<Datum>>> {

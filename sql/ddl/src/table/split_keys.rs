@@ -8,11 +8,9 @@ use catalog::{
     types::{Datum, PgType},
 };
 use proto::{KeyRange, keyspace};
+use scalar::{Compiler, Env, StatementInputs};
 use sqlparser::ast::Expr;
-use syntax::{
-    scalar::{Compiler, Env, StatementInputs},
-    split_points::SplitPoints,
-};
+use syntax::split_points::SplitPoints;
 use table::codec::{IndexCodec, KeyForm, TableCodec};
 
 /// Maximum number of regions that one SPLIT clause may ask for. Regions are costly, because each is a Raft group.

@@ -6,7 +6,8 @@ use catalog::{
 };
 use ddl::table::{create_table, split_keys::keys};
 use proto::keyspace;
-use syntax::{scalar::Env, split_points::Target};
+use scalar::Env;
+use syntax::split_points::Target;
 use table::codec::TableCodec;
 
 /// Returns the values of the first column at which a CREATE TABLE … SPLIT splits, and whether it raises a notice.

@@ -7,7 +7,7 @@ use std::{
     thread::{Builder, JoinHandle},
 };
 
-use syntax::parse::FUNCTION_THREAD_STACK_BYTES;
+use pg::stack::THREAD_STACK_BYTES;
 use tokio::runtime::Handle;
 
 use super::{
@@ -29,13 +29,12 @@ impl Worker {
         let waiter = Arc::new(ThreadChannel { is_lockstep, predecessors, ..ThreadChannel::default() });
         let shared = Arc::clone(&waiter);
         let subscriber = tracing::dispatcher::get_default(Clone::clone);
-        let thread =
-            Builder::new().name("session".to_owned()).stack_size(FUNCTION_THREAD_STACK_BYTES).spawn(move || {
-                let _runtime = runtime.as_ref().map(Handle::enter);
-                slot.into_iter().for_each(admission::assign_slot);
-                tracing::dispatcher::with_default(&subscriber, || shared.serve());
-                admission::end_slice();
-            });
+        let thread = Builder::new().name("session".to_owned()).stack_size(THREAD_STACK_BYTES).spawn(move || {
+            let _runtime = runtime.as_ref().map(Handle::enter);
+            slot.into_iter().for_each(admission::assign_slot);
+            tracing::dispatcher::with_default(&subscriber, || shared.serve());
+            admission::end_slice();
+        });
         let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
         Some(Worker { waiter, thread: Some(thread.ok()?) })
     }

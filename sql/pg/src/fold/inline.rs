@@ -20,6 +20,8 @@ use crate::{
 const MAX_REPEATED_COST: f64 = 10.0;
 /// The maximum nesting of inlined bodies. Each level may multiply the size of the expression.
 const MAX_DEPTH: usize = 8;
+/// The maximum depth of the expression that replaces a call. In `f(f(…))` the depths of all bodies would add up.
+const MAX_INLINED_DEPTH: usize = 500;
 /// The `pg_proc` oids of the functions behind `text || anynonarray`, `anynonarray || text` and `text || text`, followed
 /// by the `pg_operator` oid of `text || text`.
 const TEXT_ANY_CONCAT: u32 = 2003;
@@ -157,6 +159,12 @@ impl ConstantFolder<'_> {
     fn scalar_body(&self, function: &Function, arguments: &[Expr], result: u32) -> Option<Expr> {
         let mut query = inlinable_body(function, arguments, self.runtime).filter(tree::is_select_list)?;
         let body = query.targets.pop().filter(|_| query.targets.is_empty())?.expr;
+
+        let argument_depth = arguments.iter().map(Expr::depth).max().unwrap_or(0);
+        if body.depth() + argument_depth > MAX_INLINED_DEPTH {
+            return None;
+        }
+
         let fits = |(at, argument): (usize, &Expr)| match count_uses(&body, at + 1) {
             _ if reads_case_operand(argument) || argument.first_set_call().is_some() => false,
             0 => !function.is_strict,

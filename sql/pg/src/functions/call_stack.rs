@@ -2,11 +2,13 @@
 
 use std::cell::Cell;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
+
+use crate::stack::too_deep;
 
 /// The stack space, in bytes, that nested calls of user-defined functions may use. The thread's stack must be larger,
 /// because the statement in the innermost function needs space too.
-pub const CALL_STACK_BYTES: usize = 8 << 20;
+const CALL_STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
     /// The number of running calls, and the stack address at the outermost call.
@@ -38,7 +40,7 @@ impl StackGuard {
         let address = std::ptr::from_ref(std::hint::black_box(&outer)).addr();
         let base = if outer.0 == 0 { address } else { outer.1 };
         if base.abs_diff(address) > CALL_STACK_BYTES {
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
+            return Err(too_deep());
         }
         CALLS.set((outer.0 + 1, base));
         STARTED.set(STARTED.get() + 1);

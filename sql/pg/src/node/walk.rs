@@ -142,6 +142,11 @@ impl Expr {
         operands!(&mut self.kind, iter_mut, as_deref_mut, slice::from_mut, &mut)
     }
 
+    /// Returns the number of nodes on the longest path from this one to a leaf, outside subqueries.
+    pub fn depth(&self) -> usize {
+        1 + self.children().into_iter().map(Expr::depth).max().unwrap_or(0)
+    }
+
     /// Returns true for the most common nodes without operands, which a traversal need not look into.
     #[inline]
     fn is_leaf(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The parsed form of COPY: the table or query, and the options as written.
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
     Lexer, character,
     nodes::{CopyStmt, DefElem, Node},
@@ -54,6 +54,36 @@ pub enum CopyOptionValue {
     All,
     /// A parenthesised list of column names, such as `(a, b)`.
     Names(Vec<String>),
+}
+
+impl RawCopyOption {
+    /// Returns the argument as text. Fails with 42601 if there is none.
+    pub fn text(&self) -> Result<String> {
+        match &self.value {
+            CopyOptionValue::Nothing => {
+                Err(Error::new(SqlState::SYNTAX_ERROR, format!("{} requires a parameter", self.name)))
+            }
+            CopyOptionValue::Text(text) => Ok(text.clone()),
+            CopyOptionValue::All => Ok("*".to_owned()),
+            CopyOptionValue::Names(names) => Ok(names.join(".")),
+        }
+    }
+
+    /// Returns the argument as a boolean, which is true if there is no argument. `None` if it is no boolean.
+    pub fn as_boolean(&self) -> Option<bool> {
+        let Ok(text) = self.text() else { return Some(true) };
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "on" | "1" => Some(true),
+            "false" | "off" | "0" => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::as_boolean`], but fails with 42601 if the argument is no boolean.
+    pub fn boolean(&self) -> Result<bool> {
+        let invalid = || Error::new(SqlState::SYNTAX_ERROR, format!("{} requires a Boolean value", self.name));
+        self.as_boolean().ok_or_else(invalid)
+    }
 }
 
 impl Copy {

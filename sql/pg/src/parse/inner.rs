@@ -1,4 +1,4 @@
-//! The parsed forms of EXPLAIN, PREPARE and EXECUTE, with the texts of the statements and expressions within them.
+//! The parsed forms of EXPLAIN and PREPARE, with the texts of the statements within them.
 
 use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, character, nodes::Node, token};
@@ -35,15 +35,6 @@ pub struct Prepare {
     pub types: Vec<String>,
     /// The statement to prepare.
     pub statement: Inner,
-}
-
-/// A parsed EXECUTE statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Execute {
-    /// The name of the prepared statement.
-    pub name: String,
-    /// The arguments, as written.
-    pub arguments: Vec<String>,
 }
 
 impl Inner {
@@ -85,25 +76,6 @@ fn list_items<'a>(lexer: &mut Lexer<'_>, text: &'a str, begin: usize) -> Result<
     let begins = std::iter::once(begin).chain(commas.iter().map(|comma| comma + 1));
     let ends = commas.iter().copied().chain([close]);
     Ok(begins.zip(ends).map(|(begin, end)| text.get(begin..end).unwrap_or_default()).collect())
-}
-
-impl Execute {
-    /// Converts a parsed EXECUTE, whose text is `text`.
-    pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
-        let Node::ExecuteStmt(execute) = &parsed.node else { return Err(Error::internal("no EXECUTE")) };
-        let mut lexer = Lexer::new(text);
-        let arguments = loop {
-            let token = lexer.next_token()?;
-            if token.kind == 0 {
-                break Vec::new();
-            }
-            if Some(token.kind) == character(b'(') {
-                break list_items(&mut lexer, text, token.end)?;
-            }
-        };
-        let name = execute.name.as_deref().unwrap_or_default().to_owned();
-        Ok(Execute { name, arguments: arguments.into_iter().map(str::to_owned).collect() })
-    }
 }
 
 impl Explain {

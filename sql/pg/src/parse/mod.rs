@@ -5,9 +5,11 @@ pub mod control;
 pub mod copy;
 pub mod cursor;
 pub mod dialect;
+pub mod explain;
 pub mod inner;
 
 pub mod maintenance;
+pub mod nesting;
 pub mod parsed;
 pub(crate) mod passwords;
 pub(crate) mod regex_locale;

@@ -9,6 +9,7 @@ use rupg_sql::{
     token,
 };
 
+use super::nesting::check_depth;
 use crate::{dialect::keywords, parse::tokens::Edits};
 
 pub use crate::node::WriteKind;
@@ -53,6 +54,8 @@ pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
     if text.trim().is_empty() {
         return Err(invalid());
     }
+
+    check_depth(text)?;
     let name = rupg_sql::parse_type_name(text).map_err(|error| {
         let at = error.location;
         Error::from(error).with_position(at)
@@ -60,9 +63,12 @@ pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
     if name.setof { Err(invalid()) } else { Ok(name) }
 }
 
-/// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
+/// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes, and
+/// with 54001 if the text is nested too deeply.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     PARSES.set(PARSES.get() + 1);
+    check_depth(text)?;
+
     let quotes = keywords::quoting_edits(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
     let quotes = Arc::new(quotes);
@@ -75,6 +81,10 @@ pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
 
 /// Returns whether PostgreSQL's grammar reads `text` as a single statement with the same tree as `parsed`.
 pub fn has_same_tree(parsed: &ParsedStatement, text: &str) -> bool {
+    if check_depth(text).is_err() {
+        return false;
+    }
+
     let Ok((statements, _)) = rupg_sql::parse(text) else { return false };
     let [Some(Node::RawStmt(raw))] = &statements[..] else { return false };
     raw.stmt.as_ref().is_some_and(|node| node.equal(&parsed.node))

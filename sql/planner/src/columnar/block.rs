@@ -9,7 +9,7 @@ use std::{
 use catalog::Table;
 use pg::{
     oids,
-    tree::{self, Expr, ExprKind, Query, Relation},
+    tree::{self, BoolOp, Expr, ExprKind, Query, Relation},
 };
 
 use crate::{
@@ -20,6 +20,11 @@ use crate::{
 /// The columnar engine declines a query level with more relations or set operation inputs than this, because its
 /// planning time grows faster than linearly with their number.
 const MAX_RELATIONS: usize = 101;
+
+/// The columnar engine declines a block that is deeper than this, because it recurses on each operand of AND and OR.
+const MAX_DEPTH: usize = 1200;
+/// The depth that a query or any other operator counts for. DataFusion's planning time is cubic in their nesting.
+const OPERATOR_DEPTH: usize = 8;
 
 /// Prepares `query` for the columnar engine. Returns it with the expressions for its parameters, or the reason why it
 /// must run in the row executor. `scans` are the table scans of the query's row-at-a-time plan.
@@ -63,11 +68,35 @@ pub(super) fn prepare(
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime)
         .map_err(|_| "a constant expression fails")?;
 
+    // Measure after folding, which inlines the bodies of functions.
+    if query_depth(&query) > MAX_DEPTH {
+        return Err("the block is nested too deeply");
+    }
+
     let mut arguments = Vec::new();
     query
         .each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| parameterize_invariant(part, &mut arguments)));
     let names = Arc::clone(state.request.statement.catalog());
     Ok((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
+}
+
+/// Returns how deep the engine's tree of `query` can get. DataFusion may inline the expressions of a subquery into those
+/// of the query, so their depths add up.
+fn query_depth(query: &Query) -> usize {
+    let exprs = query.exprs();
+    let deepest_expr = exprs.iter().copied().map(expr_depth).max().unwrap_or(0);
+
+    let subqueries = exprs.iter().flat_map(|expr| expr.subqueries()).chain(query.sources());
+    let deepest_subquery = subqueries.map(query_depth).max().unwrap_or(0);
+    OPERATOR_DEPTH + deepest_expr + deepest_subquery
+}
+
+fn expr_depth(expr: &Expr) -> usize {
+    let Some(deepest_operand) = expr.children().into_iter().map(expr_depth).max() else { return 0 };
+    match &expr.kind {
+        ExprKind::Bool(BoolOp::And | BoolOp::Or, operands) => operands.len() + deepest_operand,
+        _ => OPERATOR_DEPTH + deepest_operand,
+    }
 }
 
 /// Adds the tables that a FROM item reads to `tables`. Returns `false` if the columnar engine cannot read the item.

@@ -18,8 +18,8 @@ use catalog::{
     types::{Datum, Decimal, PgType, text},
 };
 use pg::CastContext;
+use scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
 use sqlparser::ast::{BinaryOperator, Expr};
-use syntax::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
 use table::read::bounds::FittedValue;
 
 /// Maximum number of keys that a key plan looks up. A statement with more goes through the planner and the executor.

@@ -10,7 +10,7 @@ use catalog::{
 };
 use kv::{PackedRows, SpanOptions, Txn};
 use proto::KeyRange;
-use syntax::scalar::Env;
+use scalar::Env;
 use table::{
     codec::{IndexCodec, KeyForm},
     read::bounds::{FittedValue, Spans, prefix_end, range},

@@ -11,13 +11,14 @@
 //! differ, and its statement runs in the executor.
 
 use kv::{OnLocked, RowLockMode};
+use scalar::type_names;
 use sqlparser::ast::{
     AssignmentTarget, DataType, Expr, FromTable, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
     Insert, LimitClause, LockClause, ObjectName, OrderByExpr, OrderByKind, OrderBySort, Query, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, Statement, TableFactor, TableObject, TableWithJoins, UnaryOperator,
     Value,
 };
-use syntax::{identifier::folded, row_lock, type_names};
+use syntax::{identifier::folded, row_lock};
 
 /// Returns whether PostgreSQL's grammar has found, in `parsed`, exactly those parts of `statement` that a key plan can
 /// use.

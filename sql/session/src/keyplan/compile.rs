@@ -6,6 +6,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
 };
+use scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment};
 use sqlparser::ast::{
     AssignmentTarget, Delete, Expr, FromTable, GroupByExpr, Insert, LimitClause, ObjectName, OrderByKind,
     OrderByOptions, OrderBySort, Query, Select, SelectItem, SetExpr, Statement, TableFactor, TableObject,
@@ -15,7 +16,6 @@ use syntax::{
     candidate::{FUNCTIONS, OPERATORS},
     identifier::{folded, relation_name},
     row_lock::{self, RowLockClause},
-    scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
 };
 use table::write::Target;
 
@@ -38,7 +38,7 @@ type Result<T> = std::result::Result<T, CompileError>;
 /// Compiles a simple statement to direct key accesses. Fails with `CompileError::Unknown` if the statement needs the
 /// planner and the executor, or if PostgreSQL's grammar, whose tree is `parsed`, does not read it as `statement`.
 ///
-/// Only statements that [`syntax::candidate`] accepts are sure to get here.
+/// Only statements that [`syntax::candidate`] accepts get here.
 pub fn compile(
     parsed: &pg::ParsedStatement,
     statement: &Statement,
@@ -51,15 +51,15 @@ pub fn compile(
         Statement::Update(update) => compile_update(update, catalog, params),
         Statement::Delete(delete) => compile_delete(delete, catalog, params),
         _ => Err(CompileError::Unknown),
-    };
+    }?;
+
     // Key plans convert between strings and other types without a look at the user's casts.
-    let is_declined = matches!(compiled, Err(CompileError::Unknown))
-        || catalog.hides_builtins(FUNCTIONS, OPERATORS)
+    let is_declined = catalog.hides_builtins(FUNCTIONS, OPERATORS)
         || catalog
             .of_kind(pg::ObjectKind::Cast)
             .any(|cast| cast.others == [analyzer::ddl::object::REPLACES_CONVERSION])
         || !canonical::has_same_tree_in_grammar(parsed, statement);
-    if is_declined { Err(CompileError::Unknown) } else { compiled }
+    if is_declined { Err(CompileError::Unknown) } else { Ok(compiled) }
 }
 
 /// Resolves a FROM item that is a plain user table, and returns it with its alias.
@@ -326,7 +326,7 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
 
 /// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
-    match (syntax::scalar::default::of(table, at)?, &table.columns[at].default) {
+    match (scalar::default::of(table, at)?, &table.columns[at].default) {
         (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
         (scalar, _) => Ok(scalar.unwrap_or(Scalar::Literal(Datum::Null))),
     }

@@ -9,7 +9,7 @@ use catalog::{
     types::{Datum, FormatSettings},
 };
 use gateway::sequence::Sequences;
-use syntax::scalar::Env;
+use scalar::Env;
 use table::{
     constraint::{ConstraintEnforcer, ConstraintState, EventQueue, RowChange},
     reader::Reader,

@@ -9,7 +9,7 @@
 use catalog::{CatalogSnapshot, TableDescriptor, error::SqlResult};
 use planner::explain::{ExplainNode, Property};
 use proto::{KeyRange, keyspace::split_prefix};
-use syntax::scalar::Env;
+use scalar::Env;
 use table::{
     codec::{
         KeyForm,

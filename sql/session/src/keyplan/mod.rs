@@ -26,7 +26,8 @@ pub mod run;
 pub mod stored;
 
 use catalog::{Sequence, oids};
-use syntax::{row_lock::RowLockClause, scalar::Scalar};
+use scalar::Scalar;
+use syntax::row_lock::RowLockClause;
 use table::{codec::IndexCodec, write::Target};
 
 use self::returning::Projection;

@@ -1,11 +1,9 @@
 //! Compiles select lists and RETURNING lists over the rows of one table. Pure logic, without I/O.
 
 use catalog::{TableDescriptor, error::SqlResult, types::Datum};
+use scalar::{CompileError, Compiler, Env, Scalar};
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
-use syntax::{
-    identifier::folded,
-    scalar::{CompileError, Compiler, Env, Scalar},
-};
+use syntax::identifier::folded;
 
 use crate::field::Field;
 

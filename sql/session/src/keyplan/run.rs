@@ -8,10 +8,8 @@ use catalog::{
     types::{Datum, FormatSettings},
 };
 use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Scan, ScanOptions, Txn};
-use syntax::{
-    row_lock::RowLockClause,
-    scalar::{Env, Scalar},
-};
+use scalar::{Env, Scalar};
+use syntax::row_lock::RowLockClause;
 use table::{
     codec::{KeyForm, TableCodec, row::StoredValue},
     constraint::RowChange,

@@ -1,8 +1,11 @@
 //! Decides how a parsed statement runs: as direct key accesses (a key plan), in the executor, or as a command.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use catalog::{
@@ -13,12 +16,13 @@ use catalog::{
     table_locks::Mode,
     types::{PgType, values},
 };
+use copy_format::CopyStatement;
+use pg::authority::{Authority, RelationUse};
+use scalar::StatementInputs;
 use sqlparser::ast::Statement;
-use syntax::{Command, parse_one, scalar::StatementInputs};
+use syntax::{Command, parse_one};
 
-use super::{
-    PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache, query_statement::parse_single,
-};
+use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache};
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan, compile},
@@ -52,17 +56,8 @@ impl StatementPlanner {
     ) -> Option<StatementPlan> {
         // Parsing fails if a parameter has replaced a literal that the grammar requires.
         let Ok(Command::Sql(statement, parsed)) = parse_one(text) else { return None };
-        let parsed = grammar_tree(text, parsed).ok()?;
-        self.count_run();
-        let compiled = compile::compile(&parsed, &statement, catalog, StatementInputs::new(types, None)).ok()?;
-        let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
-        let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
-        (fits
-            && !has_triggers_or_rules(&plan, catalog)
-            && !returns_oid_alias(&plan)
-            && !has_virtual_columns(&plan)
-            && check_materialized(&plan, catalog).is_ok())
-        .then_some(plan)
+        let plan = self.key_plan(&statement, &parsed, catalog, StatementInputs::new(types, None))?;
+        (plan.param_types.len() == types.len()).then_some(plan)
     }
 
     /// Plans a parsed statement.
@@ -75,7 +70,7 @@ impl StatementPlanner {
     ) -> SqlResult<StatementPlan> {
         match command {
             Command::Empty => Ok(StatementPlan::from_kind(PlanKind::Empty)),
-            Command::Copy(copy) => Ok(StatementPlan::from_kind(PlanKind::Copy(Arc::clone(copy)))),
+            Command::Copy(parsed) => Ok(StatementPlan::from_kind(PlanKind::Copy(Arc::new(CopyStatement::of(parsed)?)))),
             Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
             Command::Define(tag) => Ok(StatementPlan::from_kind(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
@@ -116,35 +111,37 @@ impl StatementPlanner {
             Command::Rows(Some(parsed)) => self.analyze_parsed(sql, parsed, catalog, options),
             Command::Rows(None) => self.analyze(sql, catalog, options),
             Command::Sql(statement, parsed) => {
-                let parsed = grammar_tree(sql, parsed.clone())?;
-                self.plan_by_key_or_analyze(sql, statement, &parsed, catalog, options)
+                let settings = values::input_settings(options.session_snapshot);
+                let inputs = StatementInputs::new(options.declared, Some(settings));
+                match self.key_plan(statement, parsed, catalog, inputs) {
+                    Some(plan) => Ok(plan),
+                    None => self.analyze_parsed(sql, parsed, catalog, options),
+                }
             }
         }
     }
 
-    fn plan_by_key_or_analyze(
+    /// Compiles a candidate to a key plan. Returns `None` if it needs the executor, and also if it is wrong or forbidden,
+    /// because the analyser reports every error.
+    fn key_plan(
         &self,
-        sql: &str,
-        statement: &Arc<Statement>,
+        statement: &Statement,
         parsed: &pg::ParsedStatement,
-        catalog: &Arc<CatalogSnapshot>,
-        options: PlanOptions<'_>,
-    ) -> SqlResult<StatementPlan> {
+        catalog: &CatalogSnapshot,
+        inputs: StatementInputs,
+    ) -> Option<StatementPlan> {
         self.count_run();
-        let inputs =
-            |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.session_snapshot)));
-        match compile::compile(parsed, statement, catalog, inputs(options.declared)) {
-            Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
-                let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
-                check_materialized(&plan, catalog)?;
-                let needs_executor =
-                    has_triggers_or_rules(&plan, catalog) || returns_oid_alias(&plan) || has_virtual_columns(&plan);
-                return if needs_executor { self.analyze_parsed(sql, parsed, catalog, options) } else { Ok(plan) };
-            }
-            // The analyser reports every error, with its position.
-            Ok(_) | Err(_) => {}
+        let compiled = compile::compile(parsed, statement, catalog, inputs).ok()?;
+        if !is_permitted(&compiled.plan, catalog) {
+            return None;
         }
-        self.analyze_parsed(sql, parsed, catalog, options)
+
+        let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
+        let needs_analyser = has_triggers_or_rules(&plan, catalog)
+            || returns_oid_alias(&plan)
+            || has_virtual_columns(&plan)
+            || check_materialized(&plan, catalog).is_err();
+        (!needs_analyser).then_some(plan)
     }
 
     /// Like [`Self::analyze`], but uses the tree `parsed` if its locations refer to `sql`.
@@ -174,36 +171,45 @@ impl StatementPlanner {
     }
 }
 
-/// Returns the tree of PostgreSQL's grammar for `sql`, which is parsed now unless the tree is `known`.
-fn grammar_tree(sql: &str, known: Option<Arc<pg::ParsedStatement>>) -> SqlResult<Arc<pg::ParsedStatement>> {
-    known.map_or_else(|| parse_single(sql).map(Arc::new), Ok)
-}
-
 fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
     let plan = StatementPlan::query(statement, catalog)?;
     check_materialized(&plan, catalog).map(|()| plan)
 }
 
-/// Returns whether the user has the table-level privileges for this key plan. If not, the statement goes to the
-/// executor, which handles column privileges and row security, and reports permission errors.
+/// Returns whether the user may run this key plan, by the checks that the analyser makes. A key plan asks for whole
+/// rows and applies no policy, so the executor may still run a statement that is refused here.
 fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
-    if catalog.is_superuser() {
-        return true;
-    }
     let table = &plan.target().table;
-    let needed = match plan {
+    let required = match plan {
         KeyPlan::Read(_) if !plan.locks() => acl::SELECT,
-        KeyPlan::Insert(insert) => {
-            let may_draw = |sequence: &_| catalog.check_sequence(sequence, SequenceUse::Next(&[table.id])).is_ok();
-            if !insert.draws.iter().flatten().all(|sequence| may_draw(sequence)) {
-                return false;
-            }
-            acl::INSERT | if insert.returning.is_some() { acl::SELECT } else { 0 }
-        }
+        KeyPlan::Insert(insert) if insert.returning.is_some() => acl::INSERT | acl::SELECT,
+        KeyPlan::Insert(_) => acl::INSERT,
         KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => acl::SELECT | acl::DELETE,
         KeyPlan::Read(_) | KeyPlan::Modify(_) => acl::SELECT | acl::UPDATE,
     };
-    catalog.has_whole(table, needed)
+
+    if let KeyPlan::Insert(insert) = plan {
+        let may_draw = |sequence: &_| catalog.check_sequence(sequence, SequenceUse::Next(&[table.id])).is_ok();
+        if !insert.draws.iter().flatten().all(|sequence| may_draw(sequence)) {
+            return false;
+        }
+    }
+
+    let relation = pg::oids::oid_of(table.id);
+    let whole_row = BTreeSet::from([0]);
+    let relation_use = RelationUse {
+        relation,
+        name: &table.name,
+        through: None,
+        required,
+        selected: &whole_row,
+        inserted: &whole_row,
+        updated: &whole_row,
+    };
+    let authority: &dyn Authority = catalog;
+    authority.check_schema_of(relation).is_ok()
+        && authority.check_relation(&relation_use).is_ok()
+        && matches!(authority.policies(relation, None), Ok(None))
 }
 
 /// Fails with 42809 for changes of a materialized view.
@@ -212,7 +218,7 @@ fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlRes
     for (table, mode) in tables {
         match table.family.materialized {
             Some(_) if mode >= Mode::RowExclusive => table.check_changeable()?,
-            Some(_) if mode == Mode::RowShare || (matches!(plan.kind, PlanKind::Key(_)) && plan.locks_rows()) => {
+            Some(_) if mode == Mode::RowShare => {
                 let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
             }

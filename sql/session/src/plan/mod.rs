@@ -13,9 +13,10 @@ use catalog::{
     table_locks::Mode,
     types::{ColumnType, PgType},
 };
+use copy_format::CopyStatement;
 use executor::plan_cache::CachedQuery;
 use pg::control::ControlStatement;
-use syntax::{AsOfTime, CopyStatement, DeclareStatement, ExecuteStatement, ExplainStatement, PrepareStatement};
+use syntax::{AsOfTime, DeclareStatement, ExecuteStatement, ExplainStatement, PrepareStatement};
 
 use crate::{
     field::Field,

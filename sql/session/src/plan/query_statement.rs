@@ -47,7 +47,7 @@ fn not_a_query_error() -> SqlError {
 }
 
 /// Parses a text with PostgreSQL's grammar. Fails with 42601, and with 0A000 unless it is exactly one statement.
-pub(super) fn parse_single(sql: &str) -> SqlResult<pg::ParsedStatement> {
+fn parse_single(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let mut statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     statements.pop().filter(|_| statements.is_empty()).ok_or_else(not_a_query_error)
 }

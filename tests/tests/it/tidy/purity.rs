@@ -99,6 +99,7 @@ const PURE: &[&str] = &[
     "sql/table/src/read/key_filter.rs",
     "sql/table/src/write/order.rs",
     "sql/syntax/src/",
+    "sql/scalar/src/",
     "sql/copy_format/src/",
     "sql/ddl/src/table/split_keys.rs",
     "sql/ddl/src/constraint/check.rs",

@@ -10,11 +10,11 @@ use catalog::{
     oids,
     types::{Datum, FormatSettings, values},
 };
+use copy_format::CopyStatement;
 use copy_format::columns_of;
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
 use pg::{CallScope, Value, ast::Node};
-use syntax::CopyStatement;
 use table::{expression::Expression, spill::RowStore};
 
 use crate::session::{Session, SessionView, query::QueryOptions};

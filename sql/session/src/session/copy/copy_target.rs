@@ -7,9 +7,9 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, PgType},
 };
+use copy_format::CopyStatement;
 use ddl::PendingDdl;
 use pg::catalog::{Relation, Trigger};
-use syntax::CopyStatement;
 
 use crate::session::TransactionAccess;
 

@@ -29,14 +29,11 @@ use catalog::{
     types::{Datum, Format, FormatSettings},
 };
 use copy_format::{CopyMessages, Input, InputLine, NameParser, RowWriter, columns_of};
+use copy_format::{CopyStatement, options::Kind};
 use futures::future::BoxFuture;
 use interchange::{Encoder, FileWriter};
-use syntax::{
-    Command, CopyStatement, check_no_parameters,
-    copy::Kind,
-    parse_one,
-    scalar::{Env, Scalar},
-};
+use scalar::{Env, Scalar};
+use syntax::{Command, check_no_parameters, parse_one};
 use table::{
     constraint::{ConstraintEnforcer, EventQueue, RowChange},
     counters::Counter,

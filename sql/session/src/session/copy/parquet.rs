@@ -7,13 +7,13 @@
 use std::{pin::pin, time::Duration};
 
 use catalog::{CatalogSnapshot, access::denied, error::SqlResult};
+use copy_format::CopyStatement;
 use copy_format::columns_of;
 use futures::future::select;
 use interchange::{
     Export, FileReader, Import, ReceivedFile,
     decode::{Target, copy_lines},
 };
-use syntax::CopyStatement;
 
 use super::{CopyIn, in_query, no_copy_error};
 use crate::{

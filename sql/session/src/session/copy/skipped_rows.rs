@@ -1,7 +1,7 @@
 //! The lines that COPY FROM skips under ON_ERROR ignore.
 
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
-use syntax::copy::{Tolerance, Verbosity};
+use copy_format::options::{Tolerance, Verbosity};
 
 /// The skipped lines of one COPY.
 pub(super) struct SkippedRows {

@@ -60,7 +60,7 @@ impl Session {
         self.portals.check_new_name(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = match &declare.query {
-            Command::Sql(_, parsed) => Command::Rows(parsed.clone()),
+            Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
             other => other.clone(),
         };
         let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;

@@ -1,82 +1,121 @@
-//! Runs EXECUTE, and computes its arguments. Constants and other simple expressions need no plan.
+//! Runs EXECUTE. Its arguments are analysed together, as the select list of one query.
 
 use std::sync::Arc;
 
 use analyzer::{Analyzer, Coercion, ExpressionScope, Place};
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     types::{Datum, PgType, values},
 };
 use executor::plan_cache::CachedQuery;
 use futures::FutureExt;
 use gateway::thread;
 use pg::{
-    ast::Node,
-    tree::{self, Query},
+    NoHost, Runtime, SessionSnapshot, Statement,
+    tree::{self, Expr, ExprKind, FuncForm, Query},
 };
-use syntax::{
-    ExecuteStatement,
-    scalar::{CompileError, Compiler, Env, StatementInputs},
-};
+use syntax::ExecuteStatement;
 
 use super::QueryOptions;
 use crate::{
     plan::PlanKind,
     session::{
-        Session, SessionView,
+        Session,
         protocol::portal::{Portal, PreparedStatement, RunningStatement},
     },
 };
 
-/// Analyses the argument for the parameter `number`, from 1, of the EXECUTE in `text`, as a query
-/// that returns a value of the type `to`.
-fn argument_query(
-    view: &SessionView<'_>,
-    text: &str,
-    (number, to): (usize, u32),
+/// Analyses the arguments as a query that returns one row of the parameters' `types`. Fails with 42804 if no assignment
+/// cast gives such a type, and with 0A000 for a subquery.
+fn analyze_arguments(
+    execute: &ExecuteStatement,
+    types: &[PgType],
     catalog: &Arc<CatalogSnapshot>,
-) -> SqlResult<Arc<CachedQuery>> {
-    let located = |error| SqlError::located(error, text);
-    let parsed = pg::parse(text).map_err(located)?.pop();
-    let Some(Node::ExecuteStmt(execute)) = parsed.as_ref().map(pg::ParsedStatement::node) else {
-        return Err(SqlError::internal("a statement is no EXECUTE"));
-    };
-    let node =
-        execute.params.iter().flatten().nth(number - 1).ok_or_else(|| SqlError::internal("an empty argument"))?;
+    session_snapshot: &SessionSnapshot,
+) -> SqlResult<Statement> {
+    let located = |error| SqlError::located(error, &execute.text);
     let shared = catalog.shared();
-    let session_snapshot = view.session_snapshot();
-    let mut analyzer = Analyzer::new(&shared, &session_snapshot);
-    let value = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None).map_err(located)?;
-    let from = value.ty;
-    let at = value.place();
-    let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
-        let [from, to] = [from, to].map(|type_oid| analyzer.type_text(type_oid));
-        let message = format!("parameter ${number} of type {from} cannot be coerced to the expected type {to}");
-        let error = pg::Error::new(pg::SqlState::DATATYPE_MISMATCH, message).with_position(at);
-        return Err(located(error.with_hint("You will need to rewrite or cast the expression.")));
-    };
-    let analysis = analyzer.compile(Query { targets: vec![tree::target(value)], ..Query::default() })?;
-    CachedQuery::new(analysis.into_single()?, text.into(), catalog)
+    let mut analyzer = Analyzer::new(&shared, session_snapshot);
+
+    let mut targets = Vec::with_capacity(types.len());
+    for (node, pg_type) in execute.arguments.iter().zip(types) {
+        let value =
+            analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None).map_err(located)?;
+        let from = value.ty;
+        let to = pg_type.oid();
+        let at = value.place();
+
+        let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
+            let number = targets.len() + 1;
+            let from = analyzer.type_text(from);
+            let to = analyzer.type_text(to);
+            let message = format!("parameter ${number} of type {from} cannot be coerced to the expected type {to}");
+            let error = pg::Error::new(pg::SqlState::DATATYPE_MISMATCH, message).with_position(at);
+            return Err(located(error.with_hint("You will need to rewrite or cast the expression.")));
+        };
+        targets.push(tree::target(value));
+    }
+
+    let analysis = analyzer.compile(Query { targets, ..Query::default() })?;
+    Ok(analysis.into_single()?)
+}
+
+/// Returns whether `expr` is a constant, with any built-in casts around it.
+fn is_literal(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Const(_) => true,
+        ExprKind::Relabel(operand, _) => is_literal(operand),
+        ExprKind::Func(call) => {
+            let is_cast = matches!(call.form, FuncForm::ImplicitCast | FuncForm::ExplicitCast);
+            is_cast && pg::oids::object_of(call.oid).is_none() && call.args.iter().all(is_literal)
+        }
+        _ => false,
+    }
 }
 
 impl Session {
-    /// Computes the argument of the EXECUTE in `text` for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
-    /// if no assignment cast gives that type, and with 0A000 for a subquery.
-    pub(crate) async fn eval_argument(&mut self, text: &str, number: usize, to: PgType) -> SqlResult<Datum> {
+    /// Returns the values of the arguments if all are literals, which need neither a transaction nor a thread.
+    fn literal_arguments(&self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
+        let session_snapshot = self.view().shared_session_snapshot();
+        let statement = analyze_arguments(execute, types, &self.snapshot(), &session_snapshot)?;
+        let targets = &statement.query().targets;
+        if !targets.iter().all(|target| is_literal(&target.expr)) {
+            return Ok(None);
+        }
+        statement.check_privileges()?;
+
+        let runtime = Runtime::new(&session_snapshot, statement.catalog(), &NoHost).with_types(statement.user_types());
+        let mut datums = Vec::with_capacity(types.len());
+        for (target, pg_type) in targets.iter().zip(types) {
+            // Folding leaves a cast that depends on a setting.
+            let folded = pg::fold::expression(target.expr.clone(), None, &runtime)?;
+            let ExprKind::Const(value) = folded.kind else { return Ok(None) };
+            datums.push(values::datum(value, pg_type.plain())?);
+        }
+        Ok(Some(datums))
+    }
+
+    /// Computes the arguments in the executor, within the transaction that will run the prepared statement.
+    async fn eval_arguments(&mut self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Vec<Datum>> {
         thread::enter().await?;
         let query = loop {
-            let query = argument_query(&self.view(), text, (number, to.oid()), &self.snapshot())?;
+            let catalog = self.snapshot();
+            let statement = analyze_arguments(execute, types, &catalog, &self.view().shared_session_snapshot())?;
+            let query = CachedQuery::new(statement, execute.text.as_str().into(), &catalog)?;
             if self.transaction().lock_query(&query)? {
                 break query;
             }
         };
-        let mut value = pg::Value::Null;
+
+        let mut datums = Vec::with_capacity(types.len());
         self.run_query(&query, Vec::new(), QueryOptions::default(), |executor, _| {
-            value = executor.row().next().cloned().unwrap_or(pg::Value::Null);
+            for (value, pg_type) in executor.row().zip(types) {
+                datums.push(values::datum(value.clone(), pg_type.plain())?);
+            }
             Ok(false)
         })?;
-        values::datum(value, to.plain())
+        Ok(datums)
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
@@ -84,30 +123,23 @@ impl Session {
         &mut self,
         execute: &ExecuteStatement,
     ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
-        let ExecuteStatement { name, text, arguments } = execute;
+        let ExecuteStatement { name, arguments, .. } = execute;
         let prepared = self.preparer().prepared_statement(name)?;
         let types = &prepared.plan.param_types;
+
+        // As in PostgreSQL, a statement without parameters ignores any arguments.
+        if types.is_empty() {
+            return Ok((prepared, Vec::new()));
+        }
         if arguments.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
                 .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
         }
-        let mut params = Vec::with_capacity(arguments.len());
-        let now_us = self.gateway.config().clock.wall_us() as i64;
-        for (argument, pg_type) in arguments.iter().zip(types) {
-            let scalar = match argument {
-                Some(expr) => Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter"),
-                None => Err(CompileError::Unknown),
-            };
-            params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
-                Ok(scalar) => scalar.eval(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })?,
-                Err(error)
-                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
-                {
-                    return Err(error);
-                }
-                Err(_) => self.eval_argument(text, params.len() + 1, *pg_type).boxed().await?,
-            });
-        }
+
+        let params = match self.literal_arguments(execute, types)? {
+            Some(params) => params,
+            None => self.eval_arguments(execute, types).boxed().await?,
+        };
         Ok((prepared, params))
     }
 

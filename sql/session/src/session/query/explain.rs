@@ -22,7 +22,8 @@ use planner::{
     plan::{ColumnarOperator, Instrumentation},
 };
 use proto::KeyRange;
-use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one, scalar::Env};
+use scalar::Env;
+use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one};
 
 use super::{
     QueryOptions,
@@ -301,7 +302,7 @@ impl Session {
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
 pub(super) fn without_key_plan(command: &Command) -> Command {
     match command {
-        Command::Sql(_, parsed) => Command::Rows(parsed.clone()),
+        Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
         other => other.clone(),
     }
 }

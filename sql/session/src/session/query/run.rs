@@ -440,7 +440,7 @@ impl Session {
         }
         let now_us = self.open_transaction(false)?.now_us;
         let shape = self.settings.row_shape(plan);
-        let env = syntax::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
+        let env = scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
         let mut rows = keyrun::Rows::default();
         for key in &keys {

@@ -11,7 +11,7 @@ use pg::{
     maintenance::{Maintenance, Reindex},
     settings::{SetStatement, loaded_file},
 };
-use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, parse_one, split_points};
+use syntax::{Command, namespace_grant, parse_one, split_points};
 
 use super::{
     ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::WithText, into_arc, load::LoadStatement,
@@ -61,18 +61,19 @@ impl Session {
 
 /// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
 pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
-    let is_syntax_error = |error: &SqlError| error.sqlstate == SqlState::SYNTAX_ERROR;
     match parse_one(sql) {
         Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
-        // PostgreSQL's grammar has neither SPLIT nor namespaces.
-        Err(error) if is_syntax_error(&error) && begins_with(sql, &["CREATE", "ALTER"]) => {
-            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(into_arc(split))).ok_or(error)
-        }
-        Err(error) if is_syntax_error(&error) && begins_with(sql, &["GRANT", "REVOKE"]) => {
-            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(into_arc(grant))).ok_or(error)
-        }
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => classify_own_statement(sql, database)?.ok_or(error),
         other => other.map(ClassifiedStatement::Command),
     }
+}
+
+/// Parses the statements that PostgreSQL's grammar lacks: SPLIT, and grants on namespaces. `None` for any other text.
+fn classify_own_statement(sql: &str, database: &str) -> SqlResult<Option<ClassifiedStatement>> {
+    if let Some(split) = split_points::parse(sql, database)? {
+        return Ok(Some(ClassifiedStatement::Utility(into_arc(split))));
+    }
+    Ok(namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(into_arc(grant))))
 }
 
 /// The errors of maintenance statements are raised at once, and all others when the statement runs.
@@ -111,12 +112,7 @@ fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> S
         Some(Utility::CreateTableAs(create)) => {
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
-        Some(Utility::Ddl(ddl)) => {
-            // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
-            // defaults, are later parsed by the same code as queries.
-            operator_chains::check_text(sql, 1)?;
-            into_arc(WithText { statement: *ddl, sql: sql.to_owned() })
-        }
+        Some(Utility::Ddl(ddl)) => into_arc(WithText { statement: *ddl, sql: sql.to_owned() }),
         Some(Utility::CreateMaterializedView(create)) => into_arc(CreateMaterializedView(*create)),
         Some(Utility::Refresh(refresh)) => into_arc(refresh),
         Some(Utility::Lock(statement)) => into_arc(WithText { statement, sql: sql.to_owned() }),

@@ -12,10 +12,10 @@ use catalog::{
 };
 use ddl::table::{create_table, split_keys};
 use gateway::{Gateway, split::split_at};
+use scalar::Env;
 use sqlparser::ast::ObjectName;
 use syntax::{
     identifier::relation_name,
-    scalar::Env,
     split_points::{SplitStatement, Target},
 };
 

@@ -1,4 +1,5 @@
-//! Scalar expressions over one row, for fast-path statements (key plans), DEFAULT and CHECK. Pure logic, without I/O.
+//! Simple expressions that run without a plan: those of key plans, column defaults and split points. Pure logic,
+//! without I/O.
 //!
 //! ```text
 //!   sqlparser's Expr ──compile: columns, literals, parameters──▶ Scalar ──eval──▶ Datum
@@ -12,10 +13,10 @@ mod compile;
 pub mod default;
 mod function;
 mod stored;
+pub mod type_names;
 
 pub use self::compile::{CompileError, Compiler, StatementInputs, TypedScalar, assignment};
 pub use self::function::Function;
-pub use self::stored::stored;
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,4 +1,4 @@
-//! Parses COPY statements and validates their options, by the rules of PostgreSQL 18. Pure logic, without I/O.
+//! Validates the options of COPY statements, by the rules of PostgreSQL 18. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{
@@ -18,6 +18,31 @@ pub struct CopyStatement {
 }
 
 impl CopyStatement {
+    /// Validates a parsed COPY. Fails with 42601, 22023 or 0A000 for a bad option, and with 0A000 for files and programs of
+    /// the server, except URLs of Parquet files.
+    pub fn of(parsed: &pg::ParsedStatement) -> SqlResult<Self> {
+        let (sql, _) = parsed.source();
+        let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
+        let url = match parsed.node() {
+            pg::ast::Node::CopyStmt(copy) if !copy.is_program => copy.filename.as_deref().map(str::to_owned),
+            _ => None,
+        };
+        let url = url.filter(|name| name.contains("://"));
+        if what.on_server && url.is_none() {
+            return Err(SqlError::unsupported("COPY with a file or program of the server")
+                .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
+        }
+        let mut raw_options = RawCopyOptions::default();
+        for option in &what.options {
+            raw_options.add_option(option, what.from, sql)?;
+        }
+        let layout = raw_options.into_layout(what.from)?;
+        if url.is_some() && layout.kind != Kind::Parquet {
+            return Err(SqlError::unsupported("COPY with a URL in this format").with_hint("Add (FORMAT parquet)."));
+        }
+        Ok(CopyStatement { what, layout, url })
+    }
+
     /// Returns this statement with the encoding that its data has for this client. The binary format ignores the
     /// option ENCODING, as in PostgreSQL. Parquet is always in UTF-8.
     pub fn for_client(&self, client_encoding: Encoding) -> Self {
@@ -120,29 +145,6 @@ impl Columns {
     }
 }
 
-/// Parses a COPY statement. Fails with 0A000 for files and programs of the server, except URLs of Parquet files.
-pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
-    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
-    let url = match parsed.node() {
-        pg::ast::Node::CopyStmt(copy) if !copy.is_program => copy.filename.as_deref().map(str::to_owned),
-        _ => None,
-    };
-    let url = url.filter(|name| name.contains("://"));
-    if what.on_server && url.is_none() {
-        return Err(SqlError::unsupported("COPY with a file or program of the server")
-            .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
-    }
-    let mut raw_options = RawCopyOptions::default();
-    for option in &what.options {
-        raw_options.add_option(option, what.from, sql)?;
-    }
-    let layout = raw_options.into_layout(what.from)?;
-    if url.is_some() && layout.kind != Kind::Parquet {
-        return Err(SqlError::unsupported("COPY with a URL in this format").with_hint("Add (FORMAT parquet)."));
-    }
-    Ok(CopyStatement { what, layout, url })
-}
-
 /// Adds the position of a COPY option in `sql` to its error.
 fn with_option_position(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let before = option.at.and_then(|at| sql.get(..at));
@@ -177,21 +179,21 @@ impl RawCopyOptions {
     fn add_option(&mut self, option: &RawCopyOption, from: bool, sql: &str) -> SqlResult<()> {
         let placed = |error| with_option_position(error, option, sql);
         if matches!(option.name.as_str(), "format" | "encoding" | "on_error" | "log_verbosity") {
-            string_option(option)?;
+            option.text()?;
         }
         let added = match option.name.as_str() {
             "format" => set_once(&mut self.kind, format_option(option).map_err(placed)?),
-            "freeze" => set_once(&mut self.freeze, boolean_option(option)?),
-            "delimiter" => set_once(&mut self.delimiter, string_option(option)?),
-            "null" => set_once(&mut self.null, string_option(option)?),
+            "freeze" => set_once(&mut self.freeze, option.boolean()?),
+            "delimiter" => set_once(&mut self.delimiter, option.text()?),
+            "null" => set_once(&mut self.null, option.text()?),
             "header" => set_once(&mut self.header, header_option(option, from)?),
-            "quote" => set_once(&mut self.quote, string_option(option)?),
-            "escape" => set_once(&mut self.escape, string_option(option)?),
+            "quote" => set_once(&mut self.quote, option.text()?),
+            "escape" => set_once(&mut self.escape, option.text()?),
             "force_quote" => set_once(&mut self.force_quote, columns_option(option).map_err(placed)?),
             "force_null" => set_once(&mut self.force_null, columns_option(option).map_err(placed)?),
             "force_not_null" => set_once(&mut self.force_not_null, columns_option(option).map_err(placed)?),
             "encoding" => set_once(&mut self.encoding, parse_encoding(option).map_err(placed)?),
-            "default" => set_once(&mut self.default, string_option(option)?),
+            "default" => set_once(&mut self.default, option.text()?),
             "on_error" if !from => Err(invalid_parameter("COPY ON_ERROR cannot be used with COPY TO")),
             "on_error" => set_once(
                 &mut self.ignores_errors,
@@ -378,24 +380,15 @@ fn invalid_parameter(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-pub(crate) fn string_option(option: &RawCopyOption) -> SqlResult<String> {
-    match &option.value {
-        CopyOptionValue::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
-        CopyOptionValue::Text(text) => Ok(text.clone()),
-        CopyOptionValue::All => Ok("*".to_owned()),
-        CopyOptionValue::Names(names) => Ok(names.join(".")),
-    }
-}
-
 /// Returns the meaning of an option's value, which must be one of `words` in any case.
 fn word_option<T: Copy>(option: &RawCopyOption, words: &[(&str, T)]) -> SqlResult<T> {
-    let value = string_option(option)?;
+    let value = option.text()?;
     let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(&value)).map(|(_, meaning)| *meaning);
     found.ok_or_else(|| invalid_parameter(format!("COPY {} \"{value}\" not recognized", option.name.to_uppercase())))
 }
 
 fn reject_limit_option(option: &RawCopyOption) -> SqlResult<u64> {
-    let text = string_option(option)?;
+    let text = option.text()?;
     match text.trim().parse::<i64>() {
         Ok(limit @ 1..) => Ok(limit.unsigned_abs()),
         Ok(limit) => Err(invalid_parameter(format!("REJECT_LIMIT ({limit}) must be greater than zero"))),
@@ -404,7 +397,7 @@ fn reject_limit_option(option: &RawCopyOption) -> SqlResult<u64> {
 }
 
 fn format_option(option: &RawCopyOption) -> SqlResult<Kind> {
-    match string_option(option)?.as_str() {
+    match option.text()?.as_str() {
         "text" => Ok(Kind::Text),
         "csv" => Ok(Kind::Csv),
         "binary" => Ok(Kind::Binary),
@@ -413,27 +406,11 @@ fn format_option(option: &RawCopyOption) -> SqlResult<Kind> {
     }
 }
 
-/// Parses an option's value as a boolean; `None` if it is not one.
-fn parse_boolean(option: &RawCopyOption) -> SqlResult<Option<bool>> {
-    if option.value == CopyOptionValue::Nothing {
-        return Ok(Some(true));
-    }
-    Ok(match string_option(option)?.to_ascii_lowercase().as_str() {
-        "true" | "on" | "1" => Some(true),
-        "false" | "off" | "0" => Some(false),
-        _ => None,
-    })
-}
-
-pub(crate) fn boolean_option(option: &RawCopyOption) -> SqlResult<bool> {
-    parse_boolean(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
-}
-
 fn header_option(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
-    match parse_boolean(option)? {
+    match option.as_boolean() {
         Some(true) => Ok(Header::Yes),
         Some(false) => Ok(Header::No),
-        None => match string_option(option)? {
+        None => match option.text()? {
             word if !word.eq_ignore_ascii_case("match") => {
                 Err(SqlError::syntax("header requires a Boolean value or \"match\""))
             }
@@ -452,18 +429,19 @@ fn columns_option(option: &RawCopyOption) -> SqlResult<Columns> {
 }
 
 fn parse_encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
-    let named = Encoding::named(&string_option(option)?)?;
+    let named = Encoding::named(&option.text()?)?;
     named.ok_or_else(|| invalid_parameter("argument to option \"encoding\" must be a valid encoding name"))
+}
+
+/// Parses and validates the COPY statement of a test.
+#[cfg(test)]
+pub(crate) fn parse(sql: &str) -> SqlResult<CopyStatement> {
+    CopyStatement::of(&pg::parse(sql)?[0])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(sql: &str) -> SqlResult<CopyStatement> {
-        let crate::Command::Copy(copy) = crate::parse_one(sql)? else { panic!("no COPY") };
-        Ok(std::sync::Arc::unwrap_or_clone(copy))
-    }
 
     fn refusal(sql: &str) -> (&'static str, String) {
         let error = parse(sql).unwrap_err();

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use catalog::{ColumnDescriptor, ReferencedRoutines, Table, error::SqlResult};
 use table::{descriptor_cache::DescriptorCache, expression::Expression};
 
-use super::{Compiler, Scalar, StatementInputs, stored};
+use super::{Compiler, Scalar, StatementInputs, stored::stored};
 
 /// Compiles a column's stored DEFAULT expression. `callable` has the functions that the table's expressions may call.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Scalar> {

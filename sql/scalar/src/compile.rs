@@ -14,9 +14,9 @@ use sqlparser::ast::{
     BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
     UnaryOperator, Value,
 };
+use syntax::identifier::folded;
 
-use super::{Env, Function, Scalar};
-use crate::{identifier::folded, type_names};
+use super::{Env, Function, Scalar, type_names};
 
 /// Maximum nesting depth of an expression in this compiler. A statement with a deeper one runs in the executor.
 const MAX_DEPTH: usize = 64;

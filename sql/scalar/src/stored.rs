@@ -7,9 +7,16 @@ use sqlparser::{
     tokenizer::Token,
 };
 
-/// Parses a stored expression. `None` if sqlparser cannot read all of it, or if it names user-defined functions or
-/// operators.
-pub fn stored(text: &str) -> Option<Expr> {
+/// The longest stored expression that sqlparser reads, in bytes. It bounds the depth of the tree.
+const MAX_BYTES: usize = 1024;
+
+/// Parses a stored expression. `None` if it is long, if sqlparser cannot read all of it, or if it names user-defined
+/// functions or operators.
+pub(crate) fn stored(text: &str) -> Option<Expr> {
+    if text.len() > MAX_BYTES {
+        return None;
+    }
+
     let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text).ok()?;
     let expr = parser.parse_expr().ok()?;
     (parser.peek_token().token == Token::EOF && pg::aliases::ids(text).is_empty()).then(|| with_basic_operators(&expr))

@@ -4,14 +4,8 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
-use sqlparser::{
-    ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, TimezoneInfo},
-    dialect::PostgreSqlDialect,
-    parser::Parser,
-    tokenizer::Token,
-};
-
-use super::{identifier::folded, parse::MAX_DEPTH};
+use sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, TimezoneInfo};
+use syntax::identifier::folded;
 
 /// Returns the built-in type for a parsed name. Fails with 42704 for an unknown type, and 0A000 for an unsupported one.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
@@ -59,24 +53,6 @@ pub fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     let (oid, type_mod) = pg::catalog::with_current(&catalog, resolve)?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined_type_error(name))?;
     Ok(ColumnType { pg_type, type_mod })
-}
-
-/// Resolves a type name such as `int`, `pg_catalog.int4`, `varchar(10)` or `text[]`. Fails with 42704 for an unknown
-/// type, and with 0A000 for an unsupported one.
-pub fn named(name: &str) -> SqlResult<PgType> {
-    if let Some(row) = TYPES.iter().find(|row| row.name == name || row.sql_name == name) {
-        return Ok(row.pg_type);
-    }
-    let dialect = PostgreSqlDialect {};
-    let parser = Parser::new(&dialect).with_recursion_limit(MAX_DEPTH);
-    let parsed = parser.try_with_sql(name).and_then(|mut parser| {
-        let data_type = parser.parse_data_type()?;
-        parser.expect_token(&Token::EOF).map(|_| data_type)
-    });
-    match parsed {
-        Ok(data_type) => column_type(&data_type).map(|named| named.pg_type),
-        Err(_) => Err(undefined_type_error(name)),
-    }
 }
 
 fn numeric(size: &ExactNumberInfo) -> SqlResult<ColumnType> {
