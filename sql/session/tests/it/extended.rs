@@ -212,10 +212,45 @@ fn deep_and_long_statements_are_refused_not_crashed_on() {
     on_a_server_thread(deep_and_long);
 }
 
+#[test]
+fn the_deepest_statements_fit_the_stack() {
+    on_a_server_thread(deepest_statements);
+}
+
+/// Runs each kind of nesting at a great depth, and far beyond its limit.
+async fn deepest_statements() {
+    let node = node(&local()).await;
+    let mut session = connect(&node);
+    simple(&mut session, "create table one as select 1 a").await.unwrap();
+
+    // Each statement is a start, the opening parts, a core, the closing parts and an end.
+    let levels = pg::stack::MAX_DEPTH - 50;
+    for (depth, [start, open, core, close, end]) in [
+        (levels, ["select ", "", "a", " * a", " from one"]),
+        (levels, ["select ", "abs(", "a", ")", " from one"]),
+        (levels, ["select ", "case when a = 1 then ", "a", " end", " from one"]),
+        (levels, ["", "", "select 1", " union select 1", ""]),
+        (levels / 4, ["", "", "select 1", " except select 2", ""]),
+        (levels / 10, ["select ", "(select ", "a", ")", " from one"]),
+        (levels / 10, ["", "select a from (", "table one", ") s limit 1", ""]),
+    ] {
+        let nested = |depth: usize| format!("{start}{}{core}{}{end}", open.repeat(depth), close.repeat(depth));
+        let rows = simple(&mut session, &nested(depth)).await;
+        assert_eq!(rows.unwrap_or_else(|error| panic!("{}: {error}", nested(2)))[0], "1");
+
+        let error = simple(&mut session, &nested(pg::stack::MAX_PARSE_DEPTH + 1)).await.unwrap_err();
+        assert_eq!(error.sqlstate, SqlState::STATEMENT_TOO_COMPLEX, "{}", nested(2));
+    }
+
+    // The grammar takes this one, so the analyser must refuse it.
+    let too_deep = format!("create view v as select a{} from one", " * a".repeat(pg::stack::MAX_DEPTH + 1));
+    assert_eq!(simple(&mut session, &too_deep).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
+}
+
 /// Runs `test` on a thread with the stack size of the server's threads.
 fn on_a_server_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
-    std::thread::Builder::new().stack_size(syntax::parse::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
+    std::thread::Builder::new().stack_size(pg::stack::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
 async fn deep_and_long() {

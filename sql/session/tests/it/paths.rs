@@ -1,4 +1,4 @@
-//! Differential test of the two execution paths: key plans, whose expressions `syntax::scalar` compiles, and the
+//! Differential test of the two execution paths: key plans, whose expressions `scalar` compiles, and the
 //! general executor. An expression over the same row must give the same type, and the same text or SQLSTATE, on both.
 //!
 //! `WHERE k = 1` gets a key plan and `WHERE k + 0 = 1` does not, as EXPLAIN shows. An expression that key plans do not
