@@ -150,10 +150,12 @@ impl VectorIndex {
         let mut options = [DEFAULT_LINKS, DEFAULT_BUILD_BREADTH, if method == "hnsw" { 0 } else { DEFAULT_LISTS }];
         read_options(clauses, &mut options)?;
         let [links, build_breadth, lists] = options;
+
         let (vector_type, metric) = operator_class(clauses, VectorType::from_oid(type_oid), type_name)?;
         if type_oid == oid::VARBIT {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("type not supported for {method} index")));
         }
+
         let dimensions =
             u32::try_from(type_mod).map_err(|_| invalid_parameter_error("column does not have dimensions"))?;
         if dimensions > vector_type.max_dimensions() {
@@ -164,6 +166,7 @@ impl VectorIndex {
         if build_breadth < 2 * links {
             return Err(invalid_parameter_error("ef_construction must be greater than or equal to 2 * m"));
         }
+
         Ok(VectorIndex { of: vector_type, metric, dimensions, links, build_breadth, lists })
     }
 
@@ -179,6 +182,7 @@ impl VectorIndex {
         let [vector_type, metric, dimensions, links, build_breadth, lists] = words.map(u32::from_be_bytes);
         let vector_type = *TYPES.get(vector_type as usize)?;
         let metric = *METRICS.get(metric as usize)?;
+
         let is_valid = (1..=vector_type.max_dimensions()).contains(&dimensions)
             && LINKS.contains(&links)
             && BUILD_BREADTHS.contains(&build_breadth);
@@ -208,12 +212,12 @@ impl VectorIndex {
     /// Decodes a value from its binary format. A bit becomes 0 or 1. Returns `None` if the value does not have the
     /// index's dimensions, or has no distance from anything: the cosine distance of a zero vector is NaN.
     pub fn coordinates(self, bytes: &[u8]) -> Option<Vec<f32>> {
-        let all: Vec<f32> = match self.of {
+        let coordinates: Vec<f32> = match self.of {
             VectorType::Bit => receive_bits(bytes).ok()?.into_iter().map(|bit| f32::from(u8::from(bit))).collect(),
             _ => vector::decode(bytes).ok()?.1,
         };
-        let has_distance = self.metric != Metric::Cosine || all.iter().any(|element| *element != 0.0);
-        (all.len() == self.dimensions as usize && has_distance).then_some(all)
+        let has_distance = self.metric != Metric::Cosine || coordinates.iter().any(|element| *element != 0.0);
+        (coordinates.len() == self.dimensions as usize && has_distance).then_some(coordinates)
     }
 
     /// Computes the distance of two values in their binary format, exactly as the index's operator does.
@@ -271,15 +275,18 @@ fn operator_class(
             return Err(undefined(format!("data type {type_name} has no default operator class")).with_hint(hint));
         }
     };
+
     let exists = |(vector_type, metric): &(VectorType, Metric)| {
         (*vector_type == VectorType::Bit) == matches!(metric, Metric::Hamming | Metric::Jaccard)
             && (method == "hnsw" || !matches!(metric, Metric::L1 | Metric::Jaccard))
     };
-    let mut all = TYPES.into_iter().flat_map(|vector_type| METRICS.map(|metric| (vector_type, metric))).filter(exists);
-    match all
-        .find(|(vector_type, metric)| format!("{}_{}_ops", vector_type.name(), metric.opclass_and_symbol().0) == name)
-    {
-        Some(found) if Some(found.0) == vector_type => Ok(found),
+    let mut classes =
+        TYPES.into_iter().flat_map(|vector_type| METRICS.map(|metric| (vector_type, metric))).filter(exists);
+    let has_name = |(vector_type, metric): &(VectorType, Metric)| {
+        format!("{}_{}_ops", vector_type.name(), metric.opclass_and_symbol().0) == name
+    };
+    match classes.find(has_name) {
+        Some(class) if Some(class.0) == vector_type => Ok(class),
         Some(_) => {
             let message = format!("operator class \"{name}\" does not accept data type {type_name}");
             Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
@@ -306,6 +313,7 @@ fn read_options(clauses: VectorIndexClauses<'_>, values: &mut [u32; 3]) -> Resul
         if clauses.options[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid_parameter_error(format!("parameter \"{name}\" specified more than once")));
         }
+
         let text = text.as_deref().unwrap_or_default();
         let number = parse_integer(text)
             .ok_or_else(|| invalid_parameter_error(format!("invalid value for integer option \"{name}\": {text}")))?;
@@ -333,6 +341,7 @@ pub fn checked_setting(name: &str, text: &str) -> Option<Result<String>> {
         Some(word) => Ok((*word).to_owned()),
         None => Err(malformed().with_hint(format!("Available values: {}.", words.join(", ")))),
     };
+
     let whole = parse_integer(text).map(f64::from);
     Some(match name {
         "hnsw.ef_search" => up_to(MAX_BREADTH, whole),

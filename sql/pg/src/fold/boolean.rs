@@ -34,6 +34,7 @@ pub(super) fn make_and_or(op: BoolOp, operands: Vec<Expr>) -> Expr {
             None => remaining.push(operand),
         }
     }
+
     remaining.extend(null);
     if remaining.len() > 1 {
         Expr::new(ExprKind::Bool(op, remaining), BOOL)
@@ -98,12 +99,15 @@ pub(super) fn simplify_boolean_equality(call: &mut Func) -> Option<Expr> {
 /// itself a row, because `a IS NULL` would then wrongly test the fields of `a`.
 pub(super) fn expand_row_null_test(row: &mut Expr, wants_null: bool) -> Option<Expr> {
     let ExprKind::Row(fields, _) = &mut row.kind else { return None };
+    if fields.iter().any(|field| crate::tree::is_row_type(field.ty)) {
+        return None;
+    }
+
     let test = |field: Expr| match field.as_const() {
         Some(value) => Expr::boolean(value.is_null() == wants_null),
         None => Expr::new(ExprKind::NullTest(Box::new(field), wants_null), BOOL),
     };
-    let is_flat = !fields.iter().any(|field| crate::tree::is_row_type(field.ty));
-    is_flat.then(|| make_and_or(BoolOp::And, fields.drain(..).map(test).collect()))
+    Some(make_and_or(BoolOp::And, fields.drain(..).map(test).collect()))
 }
 
 /// Canonicalizes a folded condition: NULL becomes false, and `(a AND b) OR (a AND c)` becomes `a AND (b OR c)`.
@@ -116,10 +120,14 @@ pub(super) fn canonicalize_qual(expr: Expr) -> Expr {
         _ => return expr,
     };
     let ExprKind::Bool(BoolOp::Or, arms) = expr.kind else { return expr };
+
     let mut arms = Vec::from_iter(arms.into_iter().map(|arm| operands_of(BoolOp::And, arm)));
     let mut shared = arms.iter().min_by_key(|arm| arm.len()).cloned().unwrap_or_default();
     shared.retain(|part| arms.iter().all(|arm| arm.iter().any(|other| other.same(part))));
-    arms.iter_mut().for_each(|arm| arm.retain(|part| !shared.iter().any(|other| other.same(part))));
+    for arm in &mut arms {
+        arm.retain(|part| !shared.iter().any(|other| other.same(part)));
+    }
+
     shared.push(make_and_or(BoolOp::Or, arms.into_iter().map(|arm| make_and_or(BoolOp::And, arm)).collect()));
     make_and_or(BoolOp::And, shared)
 }

@@ -140,17 +140,23 @@ impl ConstantFolder<'_> {
             self.fold(other)?;
             call.oid = TEXT_CONCAT.0;
             call.form = FuncForm::Operator(TEXT_CONCAT.1);
-            return if self.is_computable(expr) { self.evaluate(expr) } else { Ok(()) };
+            if self.is_computable(expr) {
+                return self.evaluate(expr);
+            }
+            return Ok(());
         }
+
         let may_nest = self.inline_stack.len() < MAX_DEPTH && !self.inline_stack.contains(&call.oid);
         let Some(function) = inlinable_function(call, self.runtime).filter(|_| may_nest) else { return Ok(()) };
         self.runtime.host().interrupted()?;
         let Some(mut body) = self.scalar_body(&function, &call.args, expr.ty) else { return Ok(()) };
         substitute_arguments(&mut body, 0, &call.args);
+
         self.inline_stack.push(function.oid);
         self.fold(&mut body)
             .map_err(|error| error.with_context(format!("SQL function \"{}\" during inlining", function.name)))?;
         self.inline_stack.pop();
+
         substitute(expr, body);
         Ok(())
     }
@@ -175,6 +181,7 @@ impl ConstantFolder<'_> {
                     && volatility(argument) < Volatility::Volatile
             }
         };
+
         let is_same = body.ty == result
             && result != oid::VOID
             && volatility(&body) <= function_volatility(function.oid)
@@ -189,12 +196,14 @@ impl ConstantFolder<'_> {
 pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result<Option<Query>> {
     let calls = relation.function.as_ref().filter(|from| !from.ordinality).map(|from| &from.calls[..]);
     let Some([(Expr { kind: ExprKind::Func(call), .. }, _)]) = calls else { return Ok(None) };
+
     runtime.activate();
     let is_plain = |function: &Arc<Function>| {
         let is_volatile = function.volatility == Volatility::Volatile;
         function.returns_set && !function.is_strict && !is_volatile && function.result != oid::VOID
     };
     let Some(function) = inlinable_function(call, runtime).filter(is_plain) else { return Ok(None) };
+
     let arguments = &call.args;
     let is_repeatable = |argument: &Expr| {
         !has_subplan(argument)
@@ -203,6 +212,7 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
     };
     let query = inlinable_body(&function, arguments, runtime).filter(|_| arguments.iter().all(is_repeatable));
     let Some(mut query) = query.filter(|query| can_replace_relation(query, relation, runtime)) else { return Ok(None) };
+
     query.each_expr_mut(1, &mut |expr, depth| substitute_arguments(expr, depth, arguments));
     Ok(Some(query))
 }
@@ -216,6 +226,7 @@ fn can_replace_relation(query: &Query, relation: &Relation, runtime: &Runtime<'_
         && columns.iter().zip(&relation.columns).all(|(column, expected)| {
             column.ty == expected.ty && (expected.typmod < 0 || column.typmod == expected.typmod)
         });
+
     visit_queries(query, &mut |block| {
         let mut calls = block.relations.iter().flat_map(|item| &item.function).flat_map(|from| &from.calls);
         fits &= block.ctes.is_empty()

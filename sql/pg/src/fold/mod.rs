@@ -54,11 +54,13 @@ fn take(expr: &mut Expr) -> Expr {
 
 /// Replaces `expr` with `new`, preserving the type of `expr`.
 fn substitute(expr: &mut Expr, new: Expr) {
-    expr.kind = match new.ty == expr.ty || new.as_const().is_some() {
-        true if new.typmod == expr.typmod || new.as_const().is_some() => new.kind,
-        true => return *expr = new,
-        false => ExprKind::Relabel(Box::new(new), tree::CastForm::Implicit),
-    };
+    if new.as_const().is_some() || (new.ty == expr.ty && new.typmod == expr.typmod) {
+        expr.kind = new.kind;
+    } else if new.ty == expr.ty {
+        *expr = new;
+    } else {
+        expr.kind = ExprKind::Relabel(Box::new(new), tree::CastForm::Implicit);
+    }
 }
 
 fn is_null(expr: &Expr) -> bool {
@@ -100,6 +102,7 @@ impl<'a> ConstantFolder<'a> {
 
     fn fold_query(&mut self, query: &mut Query) -> Result<()> {
         query.exprs_mut().into_iter().try_for_each(|expr| self.fold(expr))?;
+
         let mut items = Vec::from_iter(&mut query.from);
         while let Some(item) = items.pop() {
             if let FromItem::Join(join) = item {
@@ -108,6 +111,7 @@ impl<'a> ConstantFolder<'a> {
             }
         }
         query.filter = query.filter.take().map(boolean::canonicalize_qual);
+
         query
             .relations
             .iter_mut()
@@ -204,6 +208,7 @@ impl<'a> ConstantFolder<'a> {
             | ExprKind::Array { .. } => None,
             _ => return Ok(()),
         };
+
         match simpler {
             Some(simpler) => substitute(expr, simpler),
             None if self.is_computable(expr) => self.evaluate(expr)?,
@@ -223,10 +228,12 @@ impl<'a> ConstantFolder<'a> {
     fn fold_call(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
         call.args.iter_mut().try_for_each(|argument| self.fold(argument))?;
+
         let is_scalar = |row: &catalog::Function| !row.returns_set && row.kind == FunctionKind::Function;
         let Some(row) = overrides::function_row(call.oid).filter(|row| is_scalar(row) && expr.ty != oid::RECORD) else {
             return Ok(());
         };
+
         if row.is_strict && call.args.iter().any(is_null) {
             expr.kind = ExprKind::Const(Value::Null);
         } else if let Some(simpler) = boolean::simplify_boolean_equality(call) {
@@ -251,6 +258,7 @@ impl<'a> ConstantFolder<'a> {
             }
             folded.push(operand);
         }
+
         substitute(expr, boolean::make_and_or(op, folded));
         Ok(())
     }
@@ -261,6 +269,7 @@ impl<'a> ConstantFolder<'a> {
         case.arg.iter_mut().try_for_each(|operand| self.fold(operand))?;
         let operand =
             case.arg.take_if(|operand| operand.as_const().is_some()).and_then(|operand| operand.as_const().cloned());
+
         for (mut test, mut result) in std::mem::take(&mut case.whens) {
             self.with_case_operand(operand.clone(), |folder| folder.fold(&mut test))?;
             match test.as_const() {
@@ -275,6 +284,7 @@ impl<'a> ConstantFolder<'a> {
                 }
             }
         }
+
         self.fold(&mut case.default)?;
         if case.whens.is_empty() {
             let result = take(&mut case.default);
@@ -295,6 +305,7 @@ impl<'a> ConstantFolder<'a> {
                 }
             }
         }
+
         if let Some(value) = operands.first().map_or(Some(&Value::Null), Expr::as_const) {
             expr.kind = ExprKind::Const(value.clone());
         }

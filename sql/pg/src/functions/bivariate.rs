@@ -34,6 +34,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if FINALS.contains(&function) {
         return Ok(final_value(function, state).map_or(Value::Null, Value::Float8));
     }
+
     // PostgreSQL 18's aggregate state has six numbers. The rupg library expects two more, which it uses to special-case
     // inputs that are all equal. Pass NaN for both, which disables that special case.
     let widened = |argument: &Value| match argument {
@@ -41,6 +42,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         number => Ok(number.clone()),
     };
     let arguments = arguments.iter().map(widened).collect::<Result<Vec<_>>>()?;
+
     let Value::Array(next) = rupg_func::kernel(function).ok_or_else(malformed_state_error)?(call, &arguments)? else {
         return Err(malformed_state_error());
     };

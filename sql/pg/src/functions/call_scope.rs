@@ -100,6 +100,7 @@ impl CallScope {
             SnapshotChoice::Fresh => SnapshotChoice::Shared(Arc::default()),
             callers => callers.clone(),
         };
+
         CallScope {
             trigger_depth: self.trigger_depth,
             transition_tables: Vec::new(),

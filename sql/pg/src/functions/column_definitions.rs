@@ -29,9 +29,9 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
     for ((call, width), has_list) in function.calls.iter_mut().zip(&function.coldefs) {
         let (columns, others) = rest.split_at((*width).min(rest.len()));
         rest = others;
+
         let func = match &mut call.kind {
             _ if !has_list => continue,
-
             ExprKind::Func(func) if takes_list(func.oid) => func,
             ExprKind::Func(_) => {
                 return Err(crate::parse::parsed::not_yet("a column definition list for this function"));
@@ -39,12 +39,12 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
             // The rows of other expressions are checked as they are returned.
             _ => continue,
         };
+
         let list = Record {
             types: columns.iter().flat_map(|_| [oid::OID, oid::INT4]).collect(),
             values: columns.iter().flat_map(|column| [Value::Oid(column.ty), Value::Int4(column.typmod)]).collect(),
             names: Some(columns.iter().flat_map(|column| [column.name.clone(), String::new()]).collect()),
         };
-
         func.args.push(Expr::new(ExprKind::Const(Value::Record(Box::new(list))), oid::RECORD));
     }
     Ok(())
@@ -89,6 +89,7 @@ pub fn check(returned: &[u32], list: &[ResultColumn]) -> Result<()> {
     } else {
         return Ok(());
     };
+
     let message = "function return row and query-specified return row do not match";
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
 }

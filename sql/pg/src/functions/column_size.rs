@@ -44,7 +44,12 @@ pub(crate) fn use_stored_variant(query: &mut Query) {
             None::<()>
         });
     }
-    for expr in query.exprs_mut().into_iter().filter(|_| !stored.is_empty()) {
+
+    if stored.is_empty() {
+        return;
+    }
+
+    for expr in query.exprs_mut() {
         expr.each_mut(0, &mut |expr, depth| {
             if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
                 && is_call(call.oid)
@@ -130,6 +135,7 @@ fn size(type_row: &TypeRow, value: &Value) -> Result<usize> {
     if let Ok(fixed) = usize::try_from(type_row.len) {
         return Ok(fixed);
     }
+
     let sent = || {
         let mut out = Vec::new();
         rupg_func::send(type_row.oid, value, &mut out).map(|()| out)
@@ -223,11 +229,12 @@ fn jsonb_size(text: &str) -> Result<usize> {
             }
         }
     }
-    Ok(HEADER
-        + match items[..] {
-            [(size, _)] if text.starts_with(['[', '{']) => size,
-            _ => container_size(&items, false),
-        })
+
+    let content_size = match items[..] {
+        [(size, _)] if text.starts_with(['[', '{']) => size,
+        _ => container_size(&items, false),
+    };
+    Ok(HEADER + content_size)
 }
 
 /// Skips the rest of a normalised JSON string, and returns its unescaped length. Only ASCII characters are escaped.

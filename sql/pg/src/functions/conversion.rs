@@ -62,10 +62,16 @@ pub(crate) fn convert_to(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
 pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let is_utf8 = |name: &Value| encoding_by_name(name) == Some(Encoding::default());
     match arguments {
-        [Value::Bytea(bytes), from, to] if let (Some(from), true) = (multibyte_encoding(from), is_utf8(to)) => {
+        [Value::Bytea(bytes), from, to]
+            if let Some(from) = multibyte_encoding(from)
+                && is_utf8(to) =>
+        {
             validate_and_decode(bytes, from).map(Value::Bytea)
         }
-        [Value::Bytea(bytes), from, to] if let (true, Some(to)) = (is_utf8(from), multibyte_encoding(to)) => {
+        [Value::Bytea(bytes), from, to]
+            if is_utf8(from)
+                && let Some(to) = multibyte_encoding(to) =>
+        {
             // Counting the characters checks that the bytes are UTF-8.
             call_builtin(LENGTH, call, &arguments[..2])?;
             Ok(Value::Bytea(to.encode(bytes)?.into_owned()))

@@ -22,6 +22,7 @@ fn decode_state(state: Option<&Value>) -> Result<[f64; 3]> {
 pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let one = decode_state(arguments.first())?;
     let other = decode_state(arguments.get(1))?;
+
     let merged = if one[0] == 0.0 {
         other
     } else if other[0] == 0.0 {
@@ -31,6 +32,7 @@ pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let distance = one[1] / one[0] - other[1] / other[0];
         [count, one[1] + other[1], one[2] + other[2] + one[0] * other[0] * distance * distance / count]
     };
+
     if (1..3).any(|at| merged[at].is_infinite() && !one[at].is_infinite() && !other[at].is_infinite()) {
         return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
     }

@@ -96,7 +96,11 @@ fn datetime_precision(type_oid: u32, modifier: i32) -> Option<i32> {
 
 /// Returns the field restriction of an interval type, such as `DAY TO SECOND(3)` for `interval day to second(3)`.
 fn interval_fields(type_oid: u32, modifier: i32, session: &dyn Session) -> Option<String> {
-    let type_name = (type_oid == oid::INTERVAL).then(|| types::format_with_typmod(type_oid, modifier, session))?;
+    if type_oid != oid::INTERVAL {
+        return None;
+    }
+
+    let type_name = types::format_with_typmod(type_oid, modifier, session);
     let rest = type_name
         .strip_prefix("interval")?
         .trim_start_matches(|letter: char| "()".contains(letter) || letter.is_ascii_digit());
@@ -129,15 +133,17 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
     if function == EXPAND_ARRAY {
         let element = call.args.first().map_or(oid::TEXT, |array| crate::catalog::types::element_type(*array));
         let Some(Value::Array(array)) = arguments.first() else { return Some(Vec::new()) };
-        let row = |(place, value): (i32, &Option<Value>)| {
-            let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(place)];
+        let row = |(position, value): (i32, &Option<Value>)| {
+            let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(position)];
             Value::Record(Box::new(Record::new(vec![element, oid::INT4], values)))
         };
         return Some((1..).zip(&array.values).map(row).collect());
     }
+
     if let Some((.., columns)) = OF_COLUMNS.iter().find(|(candidate, ..)| *candidate == function) {
         return Some(vec![true_type_field(arguments, *columns).unwrap_or(Value::Null)]);
     }
+
     let (.., value) = OF_TYPES.iter().find(|(candidate, ..)| *candidate == function)?;
     let [Value::Oid(type_oid), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
     Some(vec![value(*type_oid, *modifier, call.session).unwrap_or(Value::Null)])
@@ -157,6 +163,7 @@ mod tests {
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
             call(*number, &by, &[Value::Oid(type_oid), Value::Int4(modifier)]).unwrap().remove(0)
         };
+
         assert_eq!(call_with("_pg_char_max_length", oid::VARCHAR, 14), Value::Int4(10));
         assert_eq!(call_with("_pg_char_octet_length", oid::VARCHAR, 14), Value::Int4(40));
         assert_eq!(call_with("_pg_char_octet_length", oid::TEXT, -1), Value::Int4(TEXT_BYTES));

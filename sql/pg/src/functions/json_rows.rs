@@ -53,7 +53,7 @@ pub(crate) fn populate_rows(form: Signature, call: &Call<'_>, arguments: &[Value
             outcome => Ok(vec![Value::Bool(outcome.is_ok())]),
         };
     }
-    let at = usize::from(form.has_base);
+
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
     let definitions = column_definitions::from_call(form.oid, arguments);
@@ -61,28 +61,33 @@ pub(crate) fn populate_rows(form: Signature, call: &Call<'_>, arguments: &[Value
         (Some(fields), ..) => fields,
         (None, Some(base), definitions) => {
             let fields = record_fields(base);
-            definitions.map_or(Ok(()), |definitions| column_definitions::check(&base.types, &definitions))?;
+            if let Some(definitions) = definitions {
+                column_definitions::check(&base.types, &definitions)?;
+            }
             fields
         }
         (None, None, Some(definitions)) => definitions,
         (None, None, None) => return Err(unknown_row_type_error(form)),
     };
-    let Some(Value::Text(json)) = arguments.get(at) else {
+
+    let Some(Value::Text(json)) = arguments.get(usize::from(form.has_base)) else {
         let base_record = base.map_or(Value::Null, |base| Value::Record(Box::new(base.clone())));
         return Ok(if form.returns_set { Vec::new() } else { vec![base_record] });
     };
+
     let tree = JsonTree::parse(json).map_err(type_error)?;
-    let filling = RecordPopulator { tree: &tree, session: call.session };
+    let populator = RecordPopulator { tree: &tree, session: call.session };
     if !form.returns_set {
-        return Ok(vec![filling.populate_composite(0, call.ret, &fields, base)?]);
+        return Ok(vec![populator.populate_composite(0, call.ret, &fields, base)?]);
     }
+
     let wrong = |description: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, description);
     let JsonItem::Array(items) = tree.item(0) else {
         let kind = if matches!(tree.item(0), JsonItem::Object(_)) { "an object" } else { "a scalar" };
         return Err(wrong(format!("cannot call {} on {kind}", form.name)));
     };
     let row = |at: &usize| match tree.item(*at) {
-        JsonItem::Object(_) => filling.populate_composite(*at, call.ret, &fields, base),
+        JsonItem::Object(_) => populator.populate_composite(*at, call.ret, &fields, base),
         _ => Err(wrong(format!("argument of {} must be an array of objects", form.name))),
     };
     items.iter().map(row).collect()
@@ -101,6 +106,7 @@ pub(crate) fn to_array_or_row(
         b'C' => (SqlState::INVALID_PARAMETER_VALUE, "cannot call populate_composite on a scalar"),
         _ => return None,
     };
+
     if !matches!(tree.item(0), JsonItem::Array(_) | JsonItem::Object(_)) {
         return Some(Err(Error::new(state, message)));
     }
@@ -165,6 +171,7 @@ impl RecordPopulator<'_> {
             let message = format!("cannot call populate_composite on {kind}");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         };
+
         let mut record = Record {
             types: fields.iter().map(|field| field.oid).collect(),
             values: Vec::with_capacity(fields.len()),
@@ -172,13 +179,14 @@ impl RecordPopulator<'_> {
         };
         for (number, field) in fields.iter().enumerate() {
             // If a key occurs several times, the last occurrence wins.
-            let found = members.iter().rev().find(|(key, _)| *key == field.name).map(|(_, at)| *at);
+            let member = members.iter().rev().find(|(key, _)| *key == field.name).map(|(_, at)| *at);
             let before = base.and_then(|base| base.values.get(number));
-            record.values.push(match (found, before) {
+            record.values.push(match (member, before) {
                 (None, Some(before)) => before.clone(),
-                _ => self.populate_field(found, field, before)?,
+                _ => self.populate_field(member, field, before)?,
             });
         }
+
         self.check_domain(row, Value::Record(Box::new(record)))
     }
 
@@ -190,17 +198,18 @@ impl RecordPopulator<'_> {
         }
     }
 
-    /// Converts a JSON value to the type of the column `field`. `found` is the node of the JSON member whose key is the
+    /// Converts a JSON value to the type of the column `field`. `member` is the node of the JSON member whose key is the
     /// column's name, or `None` if there is no such member.
-    fn populate_field(&self, found: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
+    fn populate_field(&self, member: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
         let ResultColumn { name, oid: field_type, type_mod } = field;
         let row = catalog::type_of(*field_type);
         if let Some(domain) = row.as_ref().and_then(|row| row.domain()) {
             let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
             let base = ResultColumn { name: name.clone(), oid: domain.base, type_mod };
-            return self.check_domain(*field_type, self.populate_field(found, &base, before)?);
+            return self.check_domain(*field_type, self.populate_field(member, &base, before)?);
         }
-        let Some(at) = found.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
+
+        let Some(at) = member.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
             return Ok(Value::Null);
         };
         let is_string = matches!(self.tree.item(at), JsonItem::String(_));
@@ -234,6 +243,7 @@ impl RecordPopulator<'_> {
             values: Vec::new(),
         };
         self.populate_dimension(at, 1, &mut elements)?;
+
         let lengths: Vec<i32> = elements.lengths.iter().map(|length| length.unwrap_or_default()).collect();
         if lengths.contains(&0) {
             return Ok(Value::Array(Box::new(Array::empty())));
@@ -245,6 +255,7 @@ impl RecordPopulator<'_> {
     /// Reads the JSON array at node `at` as dimension `level`, counted from 1.
     fn populate_dimension(&self, at: usize, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
         let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected_array_error(level - 1)) };
+
         if elements.element_counts.len() < level {
             elements.element_counts.push(0);
             elements.lengths.push(None);
@@ -253,6 +264,7 @@ impl RecordPopulator<'_> {
         if elements.dimension_count.is_none() && !items.first().is_some_and(is_array) {
             elements.dimension_count = Some(level);
         }
+
         for item in items {
             if elements.dimension_count == Some(level) {
                 let field =
@@ -264,17 +276,14 @@ impl RecordPopulator<'_> {
             }
             elements.element_counts[level - 1] += 1;
         }
-        let read = std::mem::take(&mut elements.element_counts[level - 1]);
-        match elements.lengths[level - 1] {
-            Some(length) if length != read => {
-                Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
-                    .with_detail("Multidimensional arrays must have sub-arrays with matching dimensions."))
-            }
-            _ => {
-                elements.lengths[level - 1] = Some(read);
-                Ok(())
-            }
+
+        let length = std::mem::take(&mut elements.element_counts[level - 1]);
+        if elements.lengths[level - 1].is_some_and(|expected| expected != length) {
+            return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
+                .with_detail("Multidimensional arrays must have sub-arrays with matching dimensions."));
         }
+        elements.lengths[level - 1] = Some(length);
+        Ok(())
     }
 }
 

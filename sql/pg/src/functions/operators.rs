@@ -99,7 +99,8 @@ static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
         });
         (row.code, Operator { row, family: family.unwrap_or(0), strategy })
     };
-    let is_strict = |row: &&OperatorRow| row.left != 0 && builtin::proc_by_oid(row.code).is_some_and(|own| own.strict);
+    let is_strict =
+        |row: &&OperatorRow| row.left != 0 && builtin::proc_by_oid(row.code).is_some_and(|function| function.strict);
     // If two operators share a function, keep the first: the second is a deprecated spelling.
     builtin::operators().iter().rev().filter(is_strict).map(operator).collect()
 });
@@ -219,6 +220,7 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     const TIMESTAMPTZ_MI_INTERVAL: u32 = 1190;
     const TIMESTAMP_PL_INTERVAL: u32 = 2032;
     const TIMESTAMP_SMALLER: u32 = 2035;
+
     let from = order_class(value.ty);
     let is_datetime = |type_oid| matches!(type_oid, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
     let function = builtin::cast(from, to).filter(|_| from != to && is_datetime(from) && is_datetime(to))?.func;
@@ -226,6 +228,7 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
         return Some(cast(value.clone()));
     }
+
     // Around a daylight saving change, casting `timestamptz` to `timestamp` does not preserve order, so the lower bound
     // could be too high. To be safe, convert twice, with the UTC offsets of a day earlier and of a day later, and use
     // the earlier result.
@@ -271,12 +274,12 @@ pub fn case_folded(expr: &Expr) -> Option<&Expr> {
 pub fn compares_record_images(expr: &Expr) -> bool {
     let row_of = |oid: u32| builtin::proc_by_oid(overrides::original_oid(oid));
     let is_image = |oid: u32| row_of(oid).is_some_and(|row| row.src.starts_with("record_image_"));
-    let found = expr.find(0, &mut |part, _| match &part.kind {
+    let comparison = expr.find(0, &mut |part, _| match &part.kind {
         ExprKind::Func(call) => is_image(call.oid).then_some(()),
         ExprKind::ScalarArrayOp { func, .. } => is_image(*func).then_some(()),
         _ => None,
     });
-    found.is_some()
+    comparison.is_some()
 }
 
 /// Strips binary-compatible casts from an expression.
@@ -315,12 +318,14 @@ fn canonicalize(expr: &Expr) -> Expr {
 
 /// Returns the oids of the operators `=` and `<` of a type's default order, if it has one.
 pub(crate) fn default_operators(type_oid: u32) -> Option<(u32, u32)> {
-    let (catalog, base) = (catalog::catalog_of_type(type_oid), crate::catalog::types::base_type(type_oid));
+    let catalog = catalog::catalog_of_type(type_oid);
+    let base = crate::catalog::types::base_type(type_oid);
     let row = catalog.type_of(base)?;
     // The values of an extension's type are ordered by sort keys.
     if catalog::extension_types::is_base_type(&row) {
         return default_operators(oid::TEXT);
     }
+
     let is_ordered = |part: u32| default_operators(part).is_some();
     let input_type = || match &row.kind {
         _ if row.is_array() => is_ordered(row.element).then_some(oid::ANYARRAY),
@@ -334,6 +339,7 @@ pub(crate) fn default_operators(type_oid: u32) -> Option<(u32, u32)> {
             crate::catalog::types::builtin_cast(base, *other, CoercionContext::Implicit) == Some(CastMethod::Binary)
         }),
     };
+
     let class = catalog.default_class(BTREE, base).or_else(|| catalog.default_class(BTREE, input_type()?))?;
     let member = |strategy| catalog.family_operator(class.family, class.input_type, class.input_type, strategy);
     member(3).zip(member(1))

@@ -366,13 +366,17 @@ pub(crate) fn is_replaced(function: u32) -> bool {
 
 /// Returns the static row of a built-in function, of the one that a replacement stands for, or of one of [`own_rows`].
 pub(crate) fn builtin_row(function: u32) -> Option<&'static ProcRow> {
-    let own = is_override(function).then(|| own_rows().iter().find(|row| row.oid == function)).flatten();
-    own.or_else(|| Some(original_oid(function)).filter(|oid| *oid < FIRST_USER).and_then(builtin::proc_by_oid))
+    if is_override(function)
+        && let Some(row) = own_rows().iter().find(|row| row.oid == function)
+    {
+        return Some(row);
+    }
+    Some(original_oid(function)).filter(|oid| *oid < FIRST_USER).and_then(builtin::proc_by_oid)
 }
 
 /// Looks up a function by the oid that a lowered tree has for it.
 pub fn function_row(function: u32) -> Option<Arc<catalog::Function>> {
-    let replaced = is_override(function).then(|| builtin_row(function)).flatten();
+    let replaced = if is_override(function) { builtin_row(function) } else { None };
     catalog::function(replaced.map_or(function, |row| row.oid))
 }
 
@@ -382,12 +386,14 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
         }
+
         if let ExprKind::CoerceViaIo(value, _) = &expr.kind
             && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
             && (may_contain(expr.ty, &NUMBER_TYPES) || may_contain(expr.ty, &[rupg_types::oid::INTERVAL]))
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
+
         if let ExprKind::Func(call) = &mut expr.kind
             && let Some(array) = call.args.first_mut().filter(|array| array.ty == rupg_types::oid::ANYARRAY)
             && builtin::proc_by_oid(call.oid).is_some_and(|row| ANY_ARRAY_FUNCTIONS.contains(&row.name))
@@ -396,6 +402,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
                 |value, ty| Expr::new(ExprKind::CoerceViaIo(Box::new(value), crate::node::CastForm::Implicit), ty);
             *array = convert(convert(array.take(), TEXT), rupg_types::oid::TEXT_ARRAY);
         }
+
         // Rewrite `substring(s, pattern, escape)` to `substring(s, similar_to_escape(pattern, escape))`, as
         // PostgreSQL's inlining does. An invalid `escape` then raises an error even if `s` is NULL.
         if let ExprKind::Func(call) = &mut expr.kind
@@ -404,6 +411,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
             *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
         }
+
         let function = match &mut expr.kind {
             // FlareDB's version of `unnest` is needed only for an array of rows.
             ExprKind::Func(call) if call.oid == UNNEST && !crate::catalog::types::is_row_type(expr.ty) => return false,
@@ -425,6 +433,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             }
             _ => return false,
         };
+
         if is_replaced(*function) {
             *function += OWN_FUNCTIONS;
         }
@@ -464,7 +473,7 @@ pub(crate) fn session_extension_symbol(function: u32) -> Option<&'static str> {
 /// Returns whether the function needs a session to run, rather than being a pure computation.
 pub(crate) fn needs_session(function: u32) -> bool {
     let run = replacement(original_oid(function));
-    let is_asked = matches!(
+    let runs_in_session = matches!(
         run,
         None | Some(
             Implementation::Session(_)
@@ -474,7 +483,9 @@ pub(crate) fn needs_session(function: u32) -> bool {
                 | Implementation::XmlMapping
         )
     ) && !information_schema::is_helper_function(original_oid(function));
-    (is_override(function) && is_asked) || TS_DEBUG.contains(&function) || session_extension_symbol(function).is_some()
+    (is_override(function) && runs_in_session)
+        || TS_DEBUG.contains(&function)
+        || session_extension_symbol(function).is_some()
 }
 
 /// Runs FlareDB's own version of a built-in function. Returns its value, or all values of a set-returning function.
@@ -487,6 +498,7 @@ pub(crate) fn call(
     if let Some(values) = information_schema::call(original_oid(function), call, arguments) {
         return Ok(values);
     }
+
     let oid = original_oid(function);
     let (arguments, cases) = collations::split_character_rules(function, arguments);
     let is_c = cases == CharacterRules::Ascii;
@@ -496,6 +508,7 @@ pub(crate) fn call(
     if regex_locale::takes_pattern(oid) {
         crate::parse::back_references::check(arguments)?;
     }
+
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
@@ -504,6 +517,7 @@ pub(crate) fn call(
         Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
         None => newer().map(|value| vec![value]),
     };
+
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
         Some(Implementation::Text(_))
@@ -550,6 +564,7 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
         return around.host.call(row.name, row.argtypes, arguments, row.rettype);
     };
+
     match run {
         Implementation::Text(text) => match arguments {
             [Value::Text(argument)] => Ok(Value::Text(text(argument))),
@@ -654,6 +669,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
+
     let kernel = rupg_func::kernel(*function).ok_or_else(|| Error::internal("an operator has no body"))?;
     let mut result = Value::Bool(!any);
     for pattern in &patterns.values {
@@ -661,12 +677,14 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
             result = Value::Null;
             continue;
         };
+
         let pair = [text.clone(), pattern.clone()];
         let pair = if ILIKE.contains(function) { lowercase_operands(&pair, cases)? } else { pair.into() };
         let pair = with_locale_pattern(*function, &pair, cases)?;
         if regex_locale::takes_pattern(*function) {
             crate::parse::back_references::check(&pair)?;
         }
+
         if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }

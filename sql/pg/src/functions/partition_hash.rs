@@ -67,6 +67,7 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
         [Value::Oid(table), Value::Int4(modulus), Value::Int4(remainder), ..] => (*table, *modulus, *remainder),
         _ => return Ok(Value::Bool(false)),
     };
+
     let problems = [
         (modulus <= 0, "modulus for hash partition must be an integer value greater than zero"),
         (remainder < 0, "remainder for hash partition must be an integer value greater than or equal to zero"),
@@ -75,6 +76,7 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
     if let Some((_, message)) = problems.into_iter().find(|(applies, _)| *applies) {
         return invalid(message.to_owned());
     }
+
     let oid = table;
     let current = catalog::current();
     let table =
@@ -82,11 +84,13 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
     let Some(bounds) = current.partition_bounds(oid)?.filter(|bounds| bounds.is_hashed) else {
         return invalid(format!("\"{}\" is not a hash partitioned table", table.name));
     };
+
     let mut key_values = Vec::from_iter(call.args.iter().copied().zip(arguments.iter().cloned()).skip(BOUND_ARGUMENTS));
-    if let (true, Some((array_type, array))) = (is_variadic, key_values.first().cloned()) {
+    if is_variadic && let Some((array_type, array)) = key_values.first().cloned() {
         let values = if let Value::Array(array) = array { array.values } else { Vec::new() };
         key_values = values.into_iter().map(|value| (element_type(array_type), value.unwrap_or(Value::Null))).collect();
     }
+
     let columns = &bounds.keys;
     if columns.len() != key_values.len() {
         let columns = columns.len();
@@ -95,6 +99,7 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
             "number of partitioning columns ({columns}) does not match number of partition keys provided ({value_count})"
         ));
     }
+
     let mut hash = 0;
     for (at, ((column, function), (key_type, value))) in
         columns.iter().zip(&bounds.hash_functions).zip(key_values).enumerate()
@@ -111,10 +116,12 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
                 "column {at} of the partition key has type {column_type}, but supplied value is of type {value_type}"
             ));
         }
+
         if !value.is_null() {
             hash = rupg_func::hash_combine64(hash, hash_by_class(call, *function, column.ty, value)?);
         }
     }
+
     Ok(Value::Bool(hash % u64::from(modulus.unsigned_abs()) == u64::from(remainder.unsigned_abs())))
 }
 
@@ -177,13 +184,15 @@ fn hashed_type(type_oid: u32, value: &mut Value) -> u32 {
         Value::Oid(_) if is_enum(base_oid) => return oid::OID,
         Value::Array(_) if is_enum(element_type(base_oid)) => return oid::OID_ARRAY,
         Value::Array(array) => {
-            array.values.iter_mut().flatten().for_each(|item| _ = hashed_type(element_type(base_oid), item))
+            for item in array.values.iter_mut().flatten() {
+                hashed_type(element_type(base_oid), item);
+            }
         }
-        Value::Record(row) => row
-            .types
-            .iter_mut()
-            .zip(&mut row.values)
-            .for_each(|(field_type, field)| *field_type = hashed_type(*field_type, field)),
+        Value::Record(row) => {
+            for (field_type, field) in row.types.iter_mut().zip(&mut row.values) {
+                *field_type = hashed_type(*field_type, field);
+            }
+        }
         _ => {}
     }
     base_oid

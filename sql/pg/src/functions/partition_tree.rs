@@ -43,6 +43,7 @@ pub(crate) fn root(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
 /// Returns the table and its descendants, level by level: `relid`, `parentrelid`, `isleaf`, `level`.
 pub(crate) fn tree(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
+
     let mut members = Vec::from_iter(call_host(host, PARENT, &[*first])?.map(|parent| (*first, parent, 0)));
     let mut rows = Vec::new();
     while let Some((table, parent, level)) = members.get(rows.len()).copied() {
@@ -55,6 +56,7 @@ pub(crate) fn tree(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
             }
             number += 1;
         };
+
         let parent = if parent == 0 { Value::Null } else { Value::Oid(parent) };
         let values = vec![Value::Oid(table), parent, Value::Bool(is_leaf), Value::Int4(level)];
         let types = vec![oid::REGCLASS, oid::REGCLASS, oid::BOOL, oid::INT4];

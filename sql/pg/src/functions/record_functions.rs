@@ -44,6 +44,7 @@ pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Resul
         values.resize(types.len(), Value::Null);
         Value::Record(Box::new(Record::new(types.to_vec(), values)))
     };
+
     let mut rows = host.rows(row.name, arguments)?;
     if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
         rows = project_view_rows(row, view, rows);

@@ -27,9 +27,9 @@ fn is_identical(type_oid: u32, left: &Value, right: &Value) -> Result<bool> {
 /// differ up to there.
 fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u32, &'a Value, &'a Value)>> {
     let [lefts, rights] = [left, right].map(|row| row.types.iter().copied().zip(&row.values));
-    for (number, ((left_type, left), (other, right))) in (1..).zip(lefts.zip(rights)) {
-        if left_type != other {
-            let [left_type, other] = [left_type, other].map(format_type);
+    for (number, ((left_type, left), (right_type, right))) in (1..).zip(lefts.zip(rights)) {
+        if left_type != right_type {
+            let [left_type, right_type] = [left_type, right_type].map(format_type);
             let message =
                 format!("cannot compare dissimilar column types {left_type} and {other} at record column {number}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
@@ -38,6 +38,7 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
             return Ok(Some((left_type, left, right)));
         }
     }
+
     if left.types.len() != right.types.len() {
         let message = "cannot compare record types with different numbers of columns";
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
@@ -61,7 +62,9 @@ fn compare_images((type_oid, left, right): (u32, &Value, &Value)) -> Result<Orde
             let stored = |value: &Value| {
                 let mut bytes = Vec::new();
                 rupg_func::send(oid::POINT, value, &mut bytes)?;
-                bytes.chunks_mut(size_of::<f64>()).for_each(<[u8]>::reverse);
+                for coordinate in bytes.chunks_mut(size_of::<f64>()) {
+                    coordinate.reverse();
+                }
                 Ok::<_, Error>(bytes)
             };
             stored(left)?.cmp(&stored(right)?)

@@ -104,11 +104,13 @@ fn replace_size(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
     if bound < SMALL_BYTES {
         return Some(bound);
     }
+
     let length_with = |short: &str| {
         let mut arguments = arguments.to_vec();
         arguments[2] = Value::text(short);
         trial(&arguments).ok().as_ref().map(heap_bytes)
     };
+
     let unmatched = length_with("")?;
     let matches = length_with("x")? - unmatched;
     let references = replacement.matches('\\').count() as f64;
@@ -123,6 +125,7 @@ fn format_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let given_width = |value: &Value| {
         width(&value.as_str().map(str::to_owned).or(number_or_microseconds(value).map(|n| n.to_string()))?)
     };
+
     let specifier = |text: &str| {
         let text = text.split(|letter: char| !letter.is_ascii_digit() && !"$-*".contains(letter)).next()?;
         let (position, rest) = text.split_once('$').unwrap_or(("", text));
@@ -131,5 +134,6 @@ fn format_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
             if text.contains('*') { values.iter().filter_map(given_width).reduce(f64::max) } else { width(rest) };
         Some(repeated + width.unwrap_or(0.0))
     };
+
     Some(template.as_str()?.split('%').skip(1).filter_map(specifier).sum())
 }

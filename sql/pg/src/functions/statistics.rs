@@ -54,21 +54,24 @@ fn invalid_argument_error(message: impl Into<String>) -> Error {
 impl<'a> NamedArguments<'a> {
     /// Reads alternating names and values. Fails with 22023 for a name without a value, or one that is no text.
     fn read(call: &Call<'_>, arguments: &'a [Value]) -> Result<Self> {
-        let mut found = Vec::new();
-        for (place, pair) in arguments.chunks(2).enumerate() {
+        let mut named = Vec::new();
+        for (pair_number, pair) in arguments.chunks(2).enumerate() {
             let [name, value] = pair else {
                 return Err(invalid_argument_error("variadic arguments must be name/value pairs")
                     .with_hint("Provide an even number of variadic arguments that can be divided into pairs."));
             };
             let Some(name) = name.as_str() else {
                 let problem = if name.is_null() { "is null" } else { "is not of type text" };
-                return Err(invalid_argument_error(format!("name at variadic position {} {problem}", 2 * place + 1)));
+                return Err(invalid_argument_error(format!(
+                    "name at variadic position {} {problem}",
+                    2 * pair_number + 1
+                )));
             };
             if !value.is_null() {
-                found.push((name, value, call.args.get(2 * place + 1).copied().unwrap_or(oid::UNKNOWN)));
+                named.push((name, value, call.args.get(2 * pair_number + 1).copied().unwrap_or(oid::UNKNOWN)));
             }
         }
-        Ok(NamedArguments(found))
+        Ok(NamedArguments(named))
     }
 
     fn get(&self, name: &str) -> Option<(&'a Value, u32)> {
@@ -121,6 +124,7 @@ pub(crate) fn restore_attribute_stats(call: &Call<'_>, arguments: &[Value], host
 /// Implements `pg_mcv_list_items`.
 pub(crate) fn mcv_list_items(arguments: &[Value]) -> Result<Vec<Value>> {
     let [Value::Bytea(bytes)] = arguments else { return Ok(Vec::new()) };
+
     let mut bytes = Recv::new(bytes);
     let mut rows = Vec::new();
     let types = vec![oid::INT4, oid::TEXT_ARRAY, oid::BOOL_ARRAY, oid::FLOAT8, oid::FLOAT8];
@@ -135,6 +139,7 @@ pub(crate) fn mcv_list_items(arguments: &[Value]) -> Result<Vec<Value>> {
                 Err(_) => None,
             });
         }
+
         let nulls = Vec::from_iter(values.iter().map(|value| Some(Value::Bool(value.is_none()))));
         let row = vec![Value::Int4(rows.len() as i32), array(values), array(nulls), frequency, base_frequency];
         rows.push(Value::Record(Box::new(Record::new(types.clone(), row))));

@@ -58,15 +58,16 @@ fn parse_integer(text: &str) -> Option<i64> {
 
 impl SparseVector {
     /// Validates elements, given with their positions from 0, and leaves out the zeros. Fails with 22000 or 54000.
-    fn new(dimensions: i64, given: impl IntoIterator<Item = (i64, f32)>) -> Result<Self> {
+    fn new(dimensions: i64, entries: impl IntoIterator<Item = (i64, f32)>) -> Result<Self> {
         if dimensions < 1 {
             return Err(data_error("sparsevec must have at least 1 dimension"));
         }
         if dimensions > MAX_DIMENSIONS {
             return Err(limit_error(format!("sparsevec cannot have more than {MAX_DIMENSIONS} dimensions")));
         }
+
         let mut elements = BTreeMap::new();
-        for (position, element) in given.into_iter().filter(|(_, element)| *element != 0.0) {
+        for (position, element) in entries.into_iter().filter(|(_, element)| *element != 0.0) {
             if !element.is_finite() {
                 let problem = if element.is_nan() { "NaN" } else { "infinite value" };
                 return Err(data_error(format!("{problem} not allowed in sparsevec")));
@@ -81,6 +82,7 @@ impl SparseVector {
                 return Err(limit_error(format!("sparsevec cannot have more than {MAX_ELEMENTS} non-zero elements")));
             }
         }
+
         Ok(SparseVector { dimensions: dimensions as u32, elements })
     }
 
@@ -94,6 +96,7 @@ impl SparseVector {
             let message = format!("invalid input syntax for type sparsevec: \"{text}\"");
             Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
         };
+
         let (list, rest) =
             text.trim_ascii().strip_prefix('{').and_then(|rest| rest.split_once('}')).ok_or_else(malformed)?;
         let element = |pair: &str| -> Result<(i64, f32)> {
@@ -106,9 +109,11 @@ impl SparseVector {
             }
             Ok((position.saturating_sub(1), number))
         };
+
         let pairs = list.split(',').filter(|_| !list.trim_ascii().is_empty());
         let elements = pairs.map(element).collect::<Result<Vec<_>>>()?;
-        SparseVector::new(rest.trim_ascii().strip_prefix('/').and_then(parse_integer).ok_or_else(malformed)?, elements)
+        let dimensions = rest.trim_ascii().strip_prefix('/').and_then(parse_integer).ok_or_else(malformed)?;
+        SparseVector::new(dimensions, elements)
     }
 
     fn output(&self) -> String {
@@ -129,6 +134,7 @@ impl SparseVector {
         let unused = bytes.i32()?;
         let count = usize::try_from(count).ok().filter(|_| unused == 0);
         let length = count.ok_or_else(|| data_error("invalid header of a sparsevec"))? * size_of::<u32>();
+
         let positions = bytes.bytes(length)?.as_chunks::<4>().0.iter().map(|word| i64::from(i32::from_be_bytes(*word)));
         let elements = bytes.bytes(length)?.as_chunks::<4>().0.iter().copied().map(f32::from_be_bytes);
         if !positions.clone().is_sorted() {
@@ -137,6 +143,7 @@ impl SparseVector {
         if elements.clone().any(|element| element == 0.0) {
             return Err(data_error("binary representation of sparsevec cannot contain zero values"));
         }
+
         SparseVector::new(dimensions.into(), positions.zip(elements))
     }
 

@@ -95,7 +95,9 @@ impl CollatedOperation<'_> {
                 let is_keyed =
                     |field: &Expr| field.children().into_iter().next().is_some_and(|left| left.ty == oid::BYTEA);
                 let keyed = rows.ops.iter().zip(&mut rows.compares).filter(|(field, _)| is_keyed(field));
-                keyed.for_each(|(_, compare)| *compare = BYTEA_COMPARE);
+                for (_, compare) in keyed {
+                    *compare = BYTEA_COMPARE;
+                }
                 return Ok(());
             }
             _ if self.inputs.is_irrelevant() => return Ok(()),
@@ -104,9 +106,9 @@ impl CollatedOperation<'_> {
                 if key_type(type_oid) == oid::BYTEA && nondeterministic_collator(self.inputs.collator()).is_some() =>
             {
                 let function = if *greatest { runtime::GREATEST } else { runtime::LEAST };
-                let call =
-                    self.inputs.collator().map(|collator| collator.make_call(function, std::mem::take(args), type_oid));
-                call.into_iter().for_each(|call| expr.kind = call.kind);
+                if let Some(collator) = self.inputs.collator() {
+                    expr.kind = collator.make_call(function, std::mem::take(args), type_oid).kind;
+                }
                 return Ok(());
             }
             ExprKind::MinMax { args, .. } => &mut args[..],
@@ -146,15 +148,19 @@ impl CollatedOperation<'_> {
             }
             _ => return Ok(()),
         };
+
         let Some(collator) = self.collator("string comparison")? else { return Ok(()) };
         if !collator.is_deterministic() && key_type(type_oid) != oid::BYTEA {
             return Err(not_yet("this order of arrays or rows under a nondeterministic collation"));
         }
+
         let wrap = |function: u32, inner: Expr| {
             let result_type = inner.ty;
             collator.make_call(function, vec![inner], result_type)
         };
-        compared.iter_mut().for_each(|input| replace(input, |inner| wrap(PREFIX_FUNCTION, inner)));
+        for input in compared {
+            replace(input, |inner| wrap(PREFIX_FUNCTION, inner));
+        }
         replace(expr, |inner| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..inner }));
         Ok(())
     }
@@ -211,6 +217,7 @@ impl CollatedOperation<'_> {
         if !collator.is_some_and(|collator| self.replace_with_keys(collator, operands)) {
             return Ok(None);
         }
+
         let of_bytes = builtin::operators_named(operator.name()).find(|row| [row.left, row.right] == [oid::BYTEA; 2]);
         let of_bytes = of_bytes.ok_or_else(|| Error::internal("a comparison without its form for bytea"))?;
         *function = of_bytes.code;
@@ -243,6 +250,7 @@ impl CollatedOperation<'_> {
             (_, name) if SUBSTRING_SEARCHES.contains(&name) => ("string comparison", "substring searches"),
             _ => return Ok(()),
         };
+
         if self.inputs.is_conflict() && kind == "LIKE" || nondeterministic_collator(self.collator(purpose)?).is_none() {
             return Ok(());
         }
@@ -255,6 +263,7 @@ impl CollatedOperation<'_> {
             self.add_collation_argument(call, count);
             return Ok(());
         }
+
         if let Some(collator) = nondeterministic_collator(self.inputs.collator())
             && let Some(function) = runtime::nondeterministic_search(builtin_name(call.oid))
         {
@@ -263,10 +272,12 @@ impl CollatedOperation<'_> {
             call.args.push(collator.to_argument());
             return Ok(());
         }
+
         self.check_pattern(overrides::array_match_function(call).unwrap_or(call.oid))?;
         if let Some(operator) = self.rewrite_comparison(&mut call.oid, &mut call.args)? {
             call.form = FuncForm::Operator(operator);
         }
+
         match builtin_name(call.oid) {
             name if COMPARISONS.contains(&name) || SEARCHES.contains(&name) || name == "width_bucket" => {
                 let collator = self.collator("string comparison")?;
@@ -288,22 +299,24 @@ impl CollatedOperation<'_> {
             name @ ("lower" | "upper" | "initcap" | "casefold") => _ = self.collator(&format!("{name}() function"))?,
             _ => {}
         }
+
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
-        let own_cases = collation.collator.filter(|candidate| {
+        let case_collator = collation.collator.filter(|candidate| {
             if overrides::changes_case(call) {
                 candidate.has_special_casing()
             } else {
                 candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class)
             }
         });
-        let own_cases = match builtin_name(call.oid) {
-            "initcap" | "casefold" => own_cases.or(collation.simple_cases()?),
-            _ => own_cases,
+        let case_collator = match builtin_name(call.oid) {
+            "initcap" | "casefold" => case_collator.or(collation.simple_cases()?),
+            _ => case_collator,
         };
+
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
-        if let Some(argument) = ascii.or(own_cases.map(Collator::to_argument))
+        if let Some(argument) = ascii.or(case_collator.map(Collator::to_argument))
             && written_arguments(call).len() == call.args.len()
         {
             // As an operator, the call could be replaced with that of its negator, which would ignore the argument.

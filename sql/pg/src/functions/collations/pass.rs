@@ -116,6 +116,7 @@ impl<'a> CollationPass<'a> {
         if row.collation != 0 || !matches!(row.category, b'A' | b'C' | b'P' | b'U') {
             return self.lookup(row.collation).unwrap_or_default();
         }
+
         let scalar = scalar_type(type_oid);
         if let Some(relation) = self.catalog.fields(scalar) {
             let fields = relation.columns.iter().map(|field| self.declared(field.collation, field.ty));
@@ -149,6 +150,7 @@ impl<'a> CollationPass<'a> {
         let level = self.levels.len();
         self.levels.push(Vec::new());
         query.ctes.iter_mut().try_for_each(|cte| self.visit_query(&mut cte.query).map(drop))?;
+
         for relation in &mut query.relations {
             let columns = self.visit_relation(relation)?;
             if let Some(work) = query.set_op.as_ref().and_then(|operation| operation.work) {
@@ -156,10 +158,12 @@ impl<'a> CollationPass<'a> {
             }
             self.levels[level].push(columns);
         }
+
         if let Some(operation) = &mut query.set_op {
             let leftmost = operation.leaves()[0];
             self.levels[level][leftmost] = self.visit_set_operation(operation, &self.levels[level])?;
         }
+
         // The expressions of the relations are done, but for their policies.
         let mut relations = std::mem::take(&mut query.relations);
         let policies = relations.iter_mut().flat_map(|relation| &mut relation.policies);
@@ -167,12 +171,14 @@ impl<'a> CollationPass<'a> {
         let values = values.collect::<Result<Vec<_>>>();
         query.relations = relations;
         let mut values = values?;
+
         let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
         let keys =
             query.sort.iter_mut().chain(&mut query.grouping.keys).chain(&mut query.distinct_clause.keys).chain(windows);
         assign_sort_collators(keys, &values)?;
         self.levels.pop();
         values.truncate(query.targets.len());
+
         let Some(write) = &mut query.write else { return Ok(values) };
         let has_returning = write.returning.is_some();
         let clauses = write.clauses_mut().map(|clause| self.visit_query(clause)).collect::<Result<Vec<_>>>()?;
@@ -185,19 +191,23 @@ impl<'a> CollationPass<'a> {
             (Some(inner), _) => self.visit_query(inner)?,
             (None, work) => work.and_then(|number| self.work_tables.get(&number)).cloned().unwrap_or_default(),
         };
+
         for (call, count) in relation.function.iter_mut().flat_map(|function| &mut function.calls) {
             let result = self.visit_expr(call)?;
             computed.extend(std::iter::repeat_n(if is_row(call.ty) { ExprCollation::None } else { result }, *count));
         }
+
         for row in relation.values.iter_mut().flatten() {
             computed.resize(row.len(), ExprCollation::None);
             for (column, expr) in computed.iter_mut().zip(row) {
                 *column = column.merge(self.visit_expr(expr)?);
             }
         }
+
         for expr in relation.tablesample.iter_mut().flat_map(|by| by.args.iter_mut().chain(&mut by.repeatable)) {
             self.visit_expr(expr)?;
         }
+
         computed.resize(relation.columns.len(), ExprCollation::None);
         let columns = relation.columns.iter().zip(computed);
         Ok(columns.map(|(column, source)| self.result(column.collation, column.ty, source)).collect())
@@ -211,12 +221,16 @@ impl<'a> CollationPass<'a> {
         };
         let left = side(&mut operation.left)?;
         let right = side(&mut operation.right)?;
+
         let marked = |at: usize| self.lookup(*operation.collations.get(at)?);
         let columns = left.iter().zip(right).enumerate().map(|(at, (a, b))| marked(at).unwrap_or_else(|| a.merge(b)));
         let columns = Vec::from_iter(columns);
+
         for item in &mut operation.groups {
             let collator = sort_collator(columns.get(item.target).copied().unwrap_or_default())?;
-            nondeterministic_collator(collator).into_iter().for_each(|collator| collator.apply_to(item));
+            if let Some(collator) = nondeterministic_collator(collator) {
+                collator.apply_to(item);
+            }
         }
         Ok(columns)
     }
@@ -261,6 +275,7 @@ impl<'a> CollationPass<'a> {
             }
             _ => self.visit_operation(expr)?,
         };
+
         if base_type::sort_key_operand(expr).is_some() {
             return match inputs {
                 ExprCollation::Of(_) if nondeterministic_collator(inputs.collator()).is_some() => {
@@ -271,6 +286,7 @@ impl<'a> CollationPass<'a> {
                 _ => Ok(self.result(0, type_oid, inputs)),
             };
         }
+
         let is_routine = matches!(&expr.kind, ExprKind::Func(call) if object_of(call.oid).is_some());
         let is_opaque = is_routine && matches!(inputs, ExprCollation::Container(_));
         Ok(self.result(marked, type_oid, if is_opaque { ExprCollation::None } else { inputs }))
@@ -308,6 +324,7 @@ impl<'a> CollationPass<'a> {
             }
             _ => marked.unwrap_or_else(|| ExprCollation::merge_all(&children)),
         };
+
         CollatedOperation { catalog: self.catalog, inputs }.apply(expr);
         Ok(inputs)
     }
@@ -353,15 +370,25 @@ fn visit_aggregate(
     let (direct, arguments) = children.split_at(call.direct.len().min(children.len()));
     let mut values = arguments.to_vec();
     // A hypothetical-set aggregate compares each direct argument with a sorted column.
-    for (sorted, hypothetical) in values.iter_mut().zip(direct).filter(|_| call.kind == b'h') {
-        *sorted = Some(hypothetical.merge(*sorted)).filter(|merged| !merged.is_conflict()).unwrap_or(*sorted);
+    if call.kind == b'h' {
+        for (sorted, hypothetical) in values.iter_mut().zip(direct) {
+            let merged = hypothetical.merge(*sorted);
+            if !merged.is_conflict() {
+                *sorted = merged;
+            }
+        }
     }
+
     // A count does not depend on the order of its inputs.
     let is_exact =
         |value: &ExprCollation| !value.is_conflict() && nondeterministic_collator(value.collator()).is_none();
     if builtin_name(call.oid) != "count" || !values.iter().all(is_exact) {
         assign_sort_collators(call.order.iter_mut().chain(&mut call.distinct), &values)?;
     }
+
+    if call.kind == b'h' {
+        return Ok(ExprCollation::None);
+    }
     let inputs = children.get(..direct.len() + call.nargs).unwrap_or(children);
-    Ok(if call.kind == b'h' { ExprCollation::None } else { marked.unwrap_or_else(|| ExprCollation::merge_all(inputs)) })
+    Ok(marked.unwrap_or_else(|| ExprCollation::merge_all(inputs)))
 }

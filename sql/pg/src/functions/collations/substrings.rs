@@ -68,10 +68,14 @@ impl<'a> Haystack<'a> {
         if literal.is_empty() {
             return Ok(starts);
         }
+
         let mut ends = BTreeSet::new();
         let is_ignorable = self.collator.compare("", literal).is_eq();
         for start in starts.into_iter().filter(|start| *start < self.text.len()) {
-            ends.extend(self.match_ends(start, literal)?.into_iter().chain(is_ignorable.then_some(start)));
+            ends.extend(self.match_ends(start, literal)?);
+            if is_ignorable {
+                ends.insert(start);
+            }
         }
         Ok(ends)
     }
@@ -95,6 +99,7 @@ impl<'a> Haystack<'a> {
                 literal.push(sign);
             }
         }
+
         Ok(self.after_literal(reached, &literal)?.contains(&self.text.len()))
     }
 }
@@ -140,11 +145,13 @@ pub(super) fn string_to_array(call: &Call<'_>, arguments: &[Value]) -> Result<Va
     else {
         return Ok(Value::Null);
     };
+
     let parts: Vec<&str> = match delimiter.as_str() {
         _ if text.is_empty() => Vec::new(),
         Some(delimiter) => Haystack { call, collator, text }.split(delimiter)?,
         None => text.split_inclusive(|_: char| true).collect(),
     };
+
     let null_text = rest.first().and_then(Value::as_str);
     let element = |part: &str| {
         let is_null = null_text.is_some_and(|null_text| collator.compare(part, null_text).is_eq());

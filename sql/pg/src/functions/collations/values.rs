@@ -149,6 +149,7 @@ fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
     let mut changed = String::with_capacity(json.len());
     let mut rest = json;
     while let Some(start) = rest.find('"') {
+        // The opening quote counts as escaped, so that it does not close the string.
         let mut is_escaped = true;
         let is_closing = |byte: u8| {
             let was_escaped = is_escaped;
@@ -156,6 +157,7 @@ fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
             !was_escaped && byte == b'"'
         };
         let Some(length) = rest[start..].bytes().position(is_closing) else { break };
+
         changed.extend([&rest[..start], &change(&rest[start..=start + length])]);
         rest = &rest[start + length + 1..];
     }

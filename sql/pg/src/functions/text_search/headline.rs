@@ -54,9 +54,11 @@ impl TextSearchCall<'_> {
         let [Value::Text(document), query, options @ ..] = arguments else {
             return Err(Error::internal("ts_headline has unexpected arguments"));
         };
+
         let mut query_text = Vec::new();
         rupg_func::output(oid::TSQUERY, query, self.call.session, &mut query_text)?;
         let query = String::from_utf8_lossy(&query_text);
+
         let options = options.first().and_then(Value::as_str);
         let of_text = |text: &str| self.headline_of(text, &query, options.unwrap_or_default());
         Ok(Value::Text(match result {
@@ -73,17 +75,22 @@ impl TextSearchCall<'_> {
             let lexeme = self.lexize(kind, &text_search::folded_token(&token, rules)).flatten();
             words.extend(lexeme.map(|lexeme| (lexeme, token.to_ascii_lowercase())));
         }
-        let mut operand =
-            |push: &mut TsQueryPush<'_>, wanted: &str, _: u8, is_prefix: bool| -> std::result::Result<(), TypeError> {
-                let has_lexeme = |lexeme: &str| lexeme == wanted || (is_prefix && lexeme.starts_with(wanted));
-                push.value(ABSENT_WORD.to_owned(), 0, false)?;
-                for (_, word) in words.iter().filter(|(lexeme, _)| has_lexeme(lexeme)) {
-                    push.value(word.clone(), 0, false)?;
-                    push.operator(TSQUERY_OR, 0);
-                }
-                Ok(())
-            };
+
+        let mut operand = |push: &mut TsQueryPush<'_>,
+                           query_lexeme: &str,
+                           _: u8,
+                           is_prefix: bool|
+         -> std::result::Result<(), TypeError> {
+            let has_lexeme = |lexeme: &str| lexeme == query_lexeme || (is_prefix && lexeme.starts_with(query_lexeme));
+            push.value(ABSENT_WORD.to_owned(), 0, false)?;
+            for (_, word) in words.iter().filter(|(lexeme, _)| has_lexeme(lexeme)) {
+                push.value(word.clone(), 0, false)?;
+                push.operator(TSQUERY_OR, 0);
+            }
+            Ok(())
+        };
         let (query, _) = rupg_types::tsquery_parse_with(query, TsQueryMode::Standard, &mut operand)?;
+
         let call = Call { args: &[oid::REGCONFIG, oid::TEXT, oid::TSQUERY, oid::TEXT], ret: oid::TEXT, ..*self.call };
         let document = Value::Text(escape_punctuation(text, rules));
         let headline = call_builtin(
@@ -107,10 +114,14 @@ fn map_strings(mut json: &str, change: &dyn Fn(&str) -> Result<String>) -> Resul
             !was_escaped && sign == '"'
         };
         let (literal, after) = rest.split_at(rest.find(is_end).map_or(rest.len(), |at| at + 1));
+
         let text = json_parts(literal, &["string"])?.concat();
-        json_escape(&if after.trim_start().starts_with(':') { text } else { change(&text)? }, &mut changed);
+        let is_key = after.trim_start().starts_with(':');
+        let text = if is_key { text } else { change(&text)? };
+        json_escape(&text, &mut changed);
         json = after;
     }
+
     changed.extend(json.split_ascii_whitespace());
     Ok(changed)
 }

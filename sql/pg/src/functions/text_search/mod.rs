@@ -41,12 +41,14 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     let catalog = catalog::current();
     let is_headline = text_search::input_kind(function) == Some(TextSearchInput::Headline);
     let Some(row) = builtin::proc_by_oid(function) else { return text_search::call(function, call, arguments) };
+
     let is_filter = |oid: u32| {
         crate::oids::object_of(oid)
             .and_then(|_| catalog.text_search_dictionary(oid))
             .is_some_and(|row| unaccent::is_unaccent_dictionary(&row))
     };
-    let is_given = row.argtypes.first() == Some(&oid::REGCONFIG);
+
+    let has_configuration = row.argtypes.first() == Some(&oid::REGCONFIG);
     let configuration = match arguments {
         [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
             let changed = Some(unaccent::unaccent(word)).filter(|changed| changed != word);
@@ -55,24 +57,26 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
             );
         }
         _ if function == LEXIZE => None,
-        [first, ..] if is_given => first.as_oid(),
+        [first, ..] if has_configuration => first.as_oid(),
         _ => call_builtin(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
     };
     let configuration = configuration.and_then(|oid| catalog.text_search_configuration(oid)).unwrap_or_default();
+
     // In JSON, an escape may stand for a character beyond ASCII.
     let is_ascii = |value: &Value| value.as_str().is_none_or(|text| text.is_ascii() && !text.contains("\\u"));
     let is_plain = LetterRules::of_session(call.session) != LetterRules::Turkic && arguments.iter().all(is_ascii);
     if (!is_headline || is_plain) && !configuration.mappings.values().flatten().any(|oid| is_filter(*oid)) {
         return text_search::call(function, call, arguments);
     }
+
     let without_filters = |all: &Vec<u32>| all.iter().map(|oid| Some(*oid).filter(|oid| !is_filter(*oid))).collect();
     let dictionaries = configuration.mappings.iter().map(|(token, all)| (*token, without_filters(all))).collect();
     let search = TextSearchCall { call, dictionaries };
     if is_headline {
-        return search.headline(arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype);
+        return search.headline(arguments.get(usize::from(has_configuration)..).unwrap_or_default(), row.rettype);
     }
     text_search::call_with_folded_case(function, call, arguments, &|arguments| {
-        search.run(row.name, arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype)
+        search.run(row.name, arguments.get(usize::from(has_configuration)..).unwrap_or_default(), row.rettype)
     })
 }
 
@@ -166,7 +170,7 @@ impl TextSearchCall<'_> {
 
     /// Builds the `tsvector` of some texts. A position is skipped between two texts, so that no phrase spans them.
     fn to_tsvector(&self, parts: &[String]) -> Result<Value> {
-        let mut all = BTreeMap::<String, Vec<u16>>::new();
+        let mut positions_by_word = BTreeMap::<String, Vec<u16>>::new();
         let mut position = 0_i32;
         for part in parts {
             let words = self.lexemes(part)?;
@@ -174,7 +178,7 @@ impl TextSearchCall<'_> {
             for word in words {
                 position = position.saturating_add(1);
                 let Some(lexeme) = word else { continue };
-                let positions = all.entry(lexeme).or_default();
+                let positions = positions_by_word.entry(lexeme).or_default();
                 let limited = limit_position(position);
                 if positions.len() < TSVECTOR_MAX_POSITIONS - 1 && positions.last() != Some(&limited) {
                     positions.push(limited);
@@ -182,7 +186,8 @@ impl TextSearchCall<'_> {
             }
             position = position.saturating_add(gap);
         }
-        let lexemes = Vec::from_iter(all.into_iter().map(|(word, positions)| Lexeme { word, positions }));
+
+        let lexemes = Vec::from_iter(positions_by_word.into_iter().map(|(word, positions)| Lexeme { word, positions }));
         match rupg_types::tsvector_data_len(&lexemes) {
             0..=TSVECTOR_MAX_DATA => Ok(Value::TsVector(lexemes)),
             length => {
@@ -205,6 +210,7 @@ impl TextSearchCall<'_> {
             // Only the stop words between two lexemes count, for the distance of a phrase.
             let mut lexemes = Vec::from_iter(words.into_iter().skip_while(Option::is_none));
             while lexemes.pop_if(|lexeme| lexeme.is_none()).is_some() {}
+
             if lexemes.is_empty() {
                 push.stop();
             }
@@ -219,13 +225,15 @@ impl TextSearchCall<'_> {
             }
             Ok(())
         };
+
         let (items, has_only_stop_words) = rupg_types::tsquery_parse_with(text, mode, &mut operand)?;
-        let notice = if has_only_stop_words {
-            Some("text-search query contains only stop words or doesn't contain lexemes, ignored".to_owned())
-        } else {
-            items.is_empty().then(|| format!("text-search query doesn't contain lexemes: \"{text}\""))
-        };
-        notice.into_iter().for_each(|text| self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, text)));
+        if has_only_stop_words {
+            let message = "text-search query contains only stop words or doesn't contain lexemes, ignored".to_owned();
+            self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        } else if items.is_empty() {
+            let message = format!("text-search query doesn't contain lexemes: \"{text}\"");
+            self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        }
         failure.map_or(Ok(Value::TsQuery(items)), Err)
     }
 }
@@ -245,6 +253,7 @@ fn json_parts(json: &str, kinds: &[&str]) -> Result<Vec<String>> {
             },
             _ => continue,
         };
+
         if kinds.contains(&kind) || kinds.contains(&"all") {
             parts.push(text);
         }

@@ -72,6 +72,7 @@ impl CdataMaskedSource {
         while let Some(at) = rest.find(['<', '&']) {
             source.text.push_str(&rest[..at]);
             rest = &rest[at..];
+
             let mut content = None::<String>;
             while let Some((section, after)) = rest.strip_prefix("<![CDATA[").and_then(|open| open.split_once("]]>")) {
                 content.get_or_insert_default().push_str(&section.replace("\r\n", "\n").replace('\r', "\n"));
@@ -82,16 +83,19 @@ impl CdataMaskedSource {
                 source.text.push_str("<?cdata?>");
                 continue;
             }
+
             let predefined = ["&#", "&amp;", "&lt;", "&gt;", "&quot;", "&apos;"];
-            if rest.starts_with('&') && !predefined.iter().any(|role| rest.starts_with(role)) {
+            if rest.starts_with('&') && !predefined.iter().any(|entity| rest.starts_with(entity)) {
                 return Err(not_yet("XPath on a document that uses an entity of its DTD"));
             }
+
             let verbatim = [("<!--", "-->"), ("<?", "?>")].into_iter().find(|(start, _)| rest.starts_with(start));
             let length =
                 verbatim.and_then(|(start, end)| Some(start.len() + rest[start.len()..].find(end)?)).unwrap_or(1);
             source.text.push_str(&rest[..length]);
             rest = &rest[length..];
         }
+
         source.text.push_str(rest);
         Ok(source)
     }
@@ -108,9 +112,11 @@ fn is_uri(name: &str) -> bool {
 /// of the element. The warning shows up to 80 bytes of the line, and points behind the declaration.
 fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String> {
     const SHOWN_BYTES: usize = 80;
+
     let declaration = start + source[start..].find("xmlns=")?;
     let end = declaration + source[declaration..].find(uri)? + uri.len() + 1;
     let before = source.get(..end)?;
+
     let first = before.rfind('\n').map_or(0, |at| at + 1).max(end.saturating_sub(SHOWN_BYTES));
     let line = source.get(first..)?.lines().next()?;
     let number = before.matches('\n').count() + 1;
@@ -144,6 +150,7 @@ impl XmlDocument {
         let invalid = || Error::new(SqlState::INVALID_XML_DOCUMENT, "could not parse XML document");
         interrupt::check_allocation(text.len().saturating_mul(Self::MEMORY_FACTOR))?;
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
+
         let options = || ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
         let malformed = |error: roxmltree::Error| invalid().with_detail(error.to_string());
         let root = if text.contains("<!") {
@@ -153,6 +160,7 @@ impl XmlDocument {
         };
         let source = CdataMaskedSource::new(text, root)?;
         let document = Document::parse_with_options(&source.text, options()).map_err(malformed)?;
+
         let mut tree =
             XmlDocument { nodes: Vec::new(), warnings: Vec::new(), has_doctype: text[..root].contains("<!DOCTYPE") };
         tree.push(document.root(), None, &source);
@@ -180,6 +188,7 @@ impl XmlDocument {
             (NodeType::Comment, _) => (NodeKind::Comment, "", text),
             _ => (NodeKind::Root, "", ""),
         };
+
         let is_new = |namespace: &&roxmltree::Namespace<'_>| {
             node.parent().and_then(|parent| parent.lookup_namespace_uri(namespace.name())) != Some(namespace.uri())
         };
@@ -190,11 +199,13 @@ impl XmlDocument {
         let relative =
             namespaces.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
         self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
+
         let name = name.to_owned();
         let value = value.to_owned();
         let is_cdata = section.is_some();
         let is_blank = node.is_text() && source.get(node.range()).is_some_and(|text| text.trim_ascii().is_empty());
         self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, is_blank, namespaces });
+
         for attribute in node.attributes() {
             self.nodes.push(XmlNode {
                 kind: NodeKind::Attribute,
@@ -208,7 +219,10 @@ impl XmlDocument {
                 namespaces: Vec::new(),
             });
         }
-        node.children().for_each(|child| self.push(child, Some(at), marked));
+
+        for child in node.children() {
+            self.push(child, Some(at), marked);
+        }
         self.nodes[at].end = self.nodes.len();
     }
 
@@ -238,6 +252,7 @@ impl XmlDocument {
         if matches!(self.nodes[node].kind, NodeKind::Attribute | NodeKind::Text) && !self.nodes[node].is_cdata {
             return Ok(rupg_types::escape_xml(&self.nodes[node].value));
         }
+
         let mut inherited = Vec::new();
         for at in node..self.nodes[node].end {
             let used = (self.nodes[at].name_parts().0, self.nodes[at].namespace.as_str());
@@ -250,6 +265,7 @@ impl XmlDocument {
                 inherited.push(used);
             }
         }
+
         let mut out = String::new();
         self.write(node, &inherited, &mut out);
         interrupt::check_allocation(out.len())?;
@@ -280,10 +296,12 @@ impl XmlDocument {
     pub fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
         let XmlNode { kind, name, value, is_cdata, .. } = &self.nodes[node];
         match kind {
-            NodeKind::Root => self.members(node).for_each(|child| {
-                self.write(child, &[], out);
-                out.push('\n');
-            }),
+            NodeKind::Root => {
+                for child in self.members(node) {
+                    self.write(child, &[], out);
+                    out.push('\n');
+                }
+            }
             NodeKind::Attribute => out.push_str(&attribute_markup(name, value, true)),
             NodeKind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
             NodeKind::Text => out.push_str(&text_markup(value, false)),
@@ -295,8 +313,11 @@ impl XmlDocument {
                 if children.is_empty() {
                     return out.push_str("/>");
                 }
+
                 out.push('>');
-                children.iter().for_each(|at| self.write(*at, &[], out));
+                for child in children {
+                    self.write(child, &[], out);
+                }
                 _ = write!(out, "</{name}>");
             }
         }

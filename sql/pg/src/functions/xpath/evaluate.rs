@@ -40,6 +40,7 @@ impl XPathContext<'_> {
             let decides = left.boolean() == (operator == "or");
             return Ok(XPathValue::Boolean(if decides { left.boolean() } else { self.evaluate(right)?.boolean() }));
         }
+
         let right = self.evaluate(right)?;
         let arithmetic =
             |compute: fn(f64, f64) -> f64| XPathValue::Number(compute(left.number(self.tree), right.number(self.tree)));
@@ -62,6 +63,7 @@ impl XPathContext<'_> {
             XPathValue::Nodes(nodes) => nodes.iter().map(|node| XPathValue::String(self.tree.string(*node))).collect(),
             other => vec![other.clone()],
         };
+
         let passes = |left: &XPathValue, right: &XPathValue| {
             let a = left.number(self.tree);
             let b = right.number(self.tree);
@@ -79,6 +81,7 @@ impl XPathContext<'_> {
                 _ => a >= b,
             }
         };
+
         let rights = scalars(right);
         for left in scalars(left) {
             interrupt::check_allocation(0)?;
@@ -98,7 +101,9 @@ impl XPathContext<'_> {
                     XPathValue::Number(number) => number == position as f64,
                     other => other.boolean(),
                 };
-                nodes.extend(passes.then_some(node));
+                if passes {
+                    nodes.push(node);
+                }
             }
         }
         Ok(nodes)
@@ -111,18 +116,19 @@ impl XPathContext<'_> {
                 && test.namespace.as_ref().is_none_or(|uri| *uri == item.namespace)
                 && test.local_name.as_ref().is_none_or(|name| name == item.name_parts().1)
         };
-        let mut found = Vec::new();
+
+        let mut selected = Vec::new();
         for node in from {
             interrupt::check_allocation(0)?;
-            found.extend(
+            selected.extend(
                 self.filter(axis_nodes(self.tree, *axis, *node).into_iter().filter(passes).collect(), predicates)?,
             );
             // Axes overlap, so remove the duplicates before they outgrow the document.
-            if found.len() > 2 * self.tree.nodes.len() {
-                found = in_document_order(found);
+            if selected.len() > 2 * self.tree.nodes.len() {
+                selected = in_document_order(selected);
             }
         }
-        Ok(in_document_order(found))
+        Ok(in_document_order(selected))
     }
 }
 
@@ -139,6 +145,7 @@ fn axis_nodes(tree: &XmlDocument, axis: Axis, node: usize) -> Vec<usize> {
     let end = tree.nodes[node].end;
     let siblings =
         || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);
+
     match axis {
         Axis::Itself => vec![node],
         Axis::Parent => parent.into_iter().collect(),

@@ -56,14 +56,17 @@ impl IndentWriter<'_> {
         if node.kind != NodeKind::Element {
             return tree.write(at, &[], &mut self.out);
         }
+
         let mut members = tree.members(at).map(|member| &tree.nodes[member]);
         let space = members.find(|member| member.kind == NodeKind::Attribute && member.name == "xml:space");
         let keeps_space = space.map_or(keeps_space, |space| space.value == "preserve");
         let children = self.significant_children(at, keeps_space);
+
         self.out.push_str(&tree.open_tag(at, &[], self.is_ascii));
         if children.is_empty() {
             return self.out.push_str("/>");
         }
+
         self.out.push('>');
         let depth = depth.filter(|_| children.iter().all(|child| tree.nodes[*child].kind != NodeKind::Text));
         let inner_depth = depth.map(|depth| depth + 1);
@@ -71,6 +74,7 @@ impl IndentWriter<'_> {
             self.break_line(inner_depth);
             self.write(child, inner_depth, keeps_space);
         }
+
         self.break_line(depth);
         self.out.extend(["</", node.name.as_str(), ">"]);
     }
@@ -118,12 +122,14 @@ pub(crate) fn indent(text: &str, is_document: bool) -> Result<String> {
     if is_document && rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).is_err() {
         return Err(Error::new(SqlState::NOT_AN_XML_DOCUMENT, "not an XML document"));
     }
+
     let (declaration, body) = split_declaration(text);
     let doctype = body.trim_start().strip_prefix("<!DOCTYPE").and_then(|rest| rest.split_once('>'));
     let doctype = doctype.map(|(name, _)| name.trim());
     if !is_document && doctype.is_none() {
         return indent_content(body);
     }
+
     let refusal = || not_yet("XMLSERIALIZE with INDENT of a document with a DTD");
     if doctype.is_some_and(|name| name.contains(['[', '"', '\''])) {
         return Err(refusal());
@@ -132,6 +138,7 @@ pub(crate) fn indent(text: &str, is_document: bool) -> Result<String> {
     if tree.has_doctype && doctype.is_none() {
         return Err(refusal());
     }
+
     let mut out = declaration.map(declaration_line).unwrap_or_default();
     out.extend(doctype.map(|name| format!("<!DOCTYPE {name}>\n")));
     let lines = IndentWriter { tree: &tree, is_ascii: false, out }.write_all(&tree.children(XmlDocument::ROOT));
