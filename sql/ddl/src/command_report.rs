@@ -60,14 +60,16 @@ impl ExecutedCommand {
             let fields = [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(false), Value::Null];
             address.into_iter().chain(fields).collect()
         };
+
         if let CommandSubject::Privileges(kind) = self.command.subject {
             let nowhere = [Value::Null, Value::Null, Value::Null];
             return Ok(vec![row(nowhere, self.command.tag, kind.to_owned(), [Value::Null, Value::Null])]);
         }
+
         let mut rows = Rows::new();
         for (tag, address) in self.command_rows() {
-            if let (kind, Some(found)) = identify(now, address)? {
-                let names = [schema_value(found.schema.as_ref()), Value::Text(found.text)];
+            if let (kind, Some(identity)) = identify(now, address)? {
+                let names = [schema_value(identity.schema.as_ref()), Value::Text(identity.text)];
                 rows.push(row(address_values(address), tag, kind, names));
             }
         }
@@ -89,9 +91,11 @@ impl ExecutedCommand {
             CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index_row(table)),
             CommandSubject::Created(name) => self.create_rows(name.as_ref()),
         };
+
         if !matches!(tag, "CREATE TABLE" | "ALTER TABLE") {
             return addresses;
         }
+
         let sequences = Vec::from_iter(self.written.iter().filter_map(|id| self.after.sequence(*id)));
         let step = |tag: &'static str, id: u32| (tag, Address::relation(oids::of(id)));
         let new = || sequences.iter().filter(|sequence| !self.before.has(sequence.id));
@@ -122,6 +126,7 @@ impl ExecutedCommand {
             ReindexScope::Database(_) => catalog.tables().filter(|table| !catalog.is_other_temporary(table)).collect(),
             ReindexScope::System(_) => Vec::new(),
         };
+
         let mut rows = Vec::new();
         for table in tables.into_iter().filter(|table| table.family.partitioned_by.is_none()) {
             for (oid, name) in oids::indexes(table) {
@@ -151,24 +156,27 @@ impl ExecutedCommand {
             "CREATE EXTENSION" => kind == ObjectKind::Extension,
             _ => !matches!(kind, ObjectKind::Query | ObjectKind::Condition | ObjectKind::Note),
         };
-        if let Some(table) = self
-            .created_ids()
-            .find_map(|id| after.by_id(id))
-            .filter(|_| !matches!(tag, "CREATE SCHEMA" | "CREATE EXTENSION"))
+
+        if !matches!(tag, "CREATE SCHEMA" | "CREATE EXTENSION")
+            && let Some(table) = self.created_ids().find_map(|id| after.by_id(id))
         {
             return self.create_table_rows(table);
         }
+
         let is_own = |id: &u32| after.object(*id).map_or(tag == "CREATE SEQUENCE", |object| is_reported(object.kind));
         let mut ids = Vec::from_iter(self.created_ids().filter(is_own));
         ids.sort_by_key(|id| after.object(*id).is_some_and(|object| object.kind == ObjectKind::Publication));
+
         let mut steps = Vec::new();
         for addresses in ids.into_iter().filter_map(|id| after.addresses(id).ok()) {
             // An operator class may bring its own family.
             let step = |address: &Address| {
-                (if address.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag }, *address)
+                let tag = if address.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag };
+                (tag, *address)
             };
             steps.extend(addresses.first().map(step));
         }
+
         let name = name.filter(|name| steps.is_empty() && (self.replaces || resolve(&self.before, name).is_err()));
         if let Some(resolved) = name.and_then(|name| resolve(after, name).ok()) {
             // PostgreSQL replaces a view in two steps: first its columns and options, then its query.
@@ -193,8 +201,9 @@ impl ExecutedCommand {
     pub fn dropped(&self, mut targets: Vec<Address>) -> DroppedObjects {
         let before = &self.before;
         let after = &self.after;
+
         // A dropped column stays in `pg_attribute` under another name.
-        let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
+        let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|object| object.text);
         let is_gone = |address: &Address| identity(after, address) != identity(before, address);
         let parts = self.command.dropped_parts.iter().flat_map(|part| self.names_with_descendants(part));
         targets.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
@@ -202,6 +211,7 @@ impl ExecutedCommand {
             let members = before.of_kind(ObjectKind::PublishedTable).chain(before.of_kind(ObjectKind::PublishedSchema));
             targets.extend(members.filter(|member| !after.has(member.id)).filter_map(|member| member.own_address()));
         }
+
         let objects = match DropClosure::of(before, &targets) {
             Ok(closure) => {
                 let addresses = closure
@@ -246,6 +256,7 @@ impl DroppedObjects {
             else {
                 continue;
             };
+
             let is_of_table = matches!(address.class, PG_ATTRDEF | PG_POLICY | PG_TRIGGER);
             let schema = schema_value(if is_of_table { names.first() } else { schema.as_ref() });
             let flags = [is_original, is_normal, schema.as_str() == Some("pg_temp")].map(Value::Bool);

@@ -57,18 +57,17 @@ impl Request {
             concurrently: drop_statement.concurrently,
             ..Request::default()
         };
+
         if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
             for name in names {
-                let found =
-                    extension::find_installed(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
-                request.add(found, drop_statement.if_exists)?;
+                let addresses = extension::find_installed(catalog, &name)
+                    .and_then(|(extension, _)| catalog.addresses(extension.id));
+                request.add(addresses, drop_statement.if_exists)?;
             }
         } else if let Some((class, names)) = &drop_statement.unqualified {
             for name in names {
-                request.add(
-                    catalog.unqualified(*class, name).and_then(|found| catalog.addresses(found.id)),
-                    drop_statement.if_exists,
-                )?;
+                let addresses = catalog.unqualified(*class, name).and_then(|object| catalog.addresses(object.id));
+                request.add(addresses, drop_statement.if_exists)?;
             }
         } else if let Some((class, names)) = &drop_statement.relations {
             if drop_statement.concurrently {
@@ -89,11 +88,12 @@ impl Request {
                 database: catalog.own_database().name,
                 ..pg::SessionSnapshot::default()
             };
-            let found = analyzer::define::dropped(&catalog.shared(), &session_snapshot, drop);
-            let (targets, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
+            let resolved = analyzer::define::dropped(&catalog.shared(), &session_snapshot, drop);
+            let (targets, skipped) = resolved.map_err(|error| SqlError::located(error, sql))?;
             request.named = targets;
             request.skipped = skipped.into_iter().map(object::notice).collect();
         }
+
         for entity in request.named.iter().filter_map(|address| catalog.entity(*address)) {
             catalog.holder(entity)?.iter().try_for_each(|holder| catalog.check_drop(holder))?;
         }
@@ -101,9 +101,9 @@ impl Request {
     }
 
     /// Adds the entities that a name resolved to. With IF EXISTS, an unknown name becomes a notice.
-    pub(crate) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
-        match found {
-            Ok(found) => self.named.extend(found),
+    pub(crate) fn add(&mut self, addresses: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
+        match addresses {
+            Ok(addresses) => self.named.extend(addresses),
             Err(error) if if_exists && is_undefined_error(&error) => {
                 self.skipped.push(SqlError::notice(
                     Severity::Notice,
@@ -128,7 +128,7 @@ fn is_undefined_error(error: &SqlError) -> bool {
 pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> SqlResult<Vec<SqlError>> {
     let mut request = Request::default();
     for object in &statement.objects {
-        let found = match (object.kind.as_str(), object.names.split_last()) {
+        let addresses = match (object.kind.as_str(), object.names.split_last()) {
             ("foreign table", Some((name, above))) => {
                 reject_foreign_table(catalog, &(above.last().cloned(), name.clone()))
             }
@@ -138,7 +138,7 @@ pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> 
                 Err(error) => Err(error),
             },
         };
-        request.add(found, statement.if_exists)?;
+        request.add(addresses, statement.if_exists)?;
         if object.kind == "role" {
             break;
         }
@@ -167,24 +167,26 @@ fn wrong_kind_error(found: &Securable, expected_kind: &str) -> SqlError {
 /// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
 /// for an unknown name, and 42809 for another class.
 fn resolve_relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
-    let found = catalog.securable_relation(name).or_else(|error| {
+    let relation = catalog.securable_relation(name).or_else(|error| {
         if error.sqlstate != SqlState::UNDEFINED_TABLE {
             return Err(error);
         }
-        name.0
-            .iter()
-            .filter(|schema| *schema != "pg_temp")
-            .try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+        if let Some(schema) = &name.0
+            && schema != "pg_temp"
+        {
+            catalog.securable_schema(schema)?;
+        }
         let state = if class == Class::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
         Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
     })?;
-    if found.class != class {
-        return Err(wrong_kind_error(&found, &with_article(class)));
+
+    if relation.class != class {
+        return Err(wrong_kind_error(&relation, &with_article(class)));
     }
-    if found.is_builtin() {
-        return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));
+    if relation.is_builtin() {
+        return Err(denied(format!("permission denied: \"{}\" is a system catalog", relation.name)));
     }
-    catalog.addresses_of(&found)
+    catalog.addresses_of(&relation)
 }
 
 /// The phases of a DROP, in execution order. An earlier phase may still need the objects that a later one removes.
@@ -208,12 +210,14 @@ pub async fn run(
         let message = "DROP INDEX CONCURRENTLY cannot run inside a transaction block";
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
+
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
     let whole = BTreeSet::from_iter(
         closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| object_of(address.oid)),
     );
+
     let mut steps = Vec::new();
     let mut parts = Vec::new();
     let mut narrowed = BTreeSet::new();
@@ -257,22 +261,25 @@ pub async fn run(
         steps.push((step, address));
     }
     steps.sort();
+
     let changed = object::remove_parts(pending, &parts, |id| whole.contains(&id))?;
     for (_, address) in &steps {
         remove(gateway, pending, *address, transaction).await?;
     }
     operator_class::check_partition_keys(&pending.catalog, changed)?;
+
     let reshaped = parts.iter().filter(|address| address.column != 0).filter_map(|address| object_of(address.oid));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
         let column = pending.catalog.described(table.column_address(at));
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
+
     object::follow_dropped_columns(&before, pending, narrowed.clone())?;
     let session_snapshot = Arc::clone(&pending.session_snapshot);
     for table in narrowed {
-        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
-        Box::pin(crate::object::stored_type::rewrite_row_type_users(place, pending, &before, table)).await?;
+        let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
+        Box::pin(crate::object::stored_type::rewrite_row_type_users(scope, pending, &before, table)).await?;
     }
     Ok(notices)
 }
@@ -324,7 +331,9 @@ async fn remove(
             let mut protection = Protection::clone(&catalog.protection(&Securable::table(table)));
             protection.policies.retain(|other| other.id != policy.id);
             pending.protect(&Securable::table(table), protection);
-            policy.conditions().for_each(|id| pending.drop_object(id));
+            for id in policy.conditions() {
+                pending.drop_object(id);
+            }
         }
         Entity::Sequence(sequence) => pending.drop_sequence(sequence),
         Entity::Schema(PUBLIC_SCHEMA) => {

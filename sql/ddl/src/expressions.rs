@@ -32,15 +32,20 @@ impl PendingDdl {
             let clause = Clause { column: clause.column, ..Clause::of_kind(clause.kind) };
             return self.catalog.bind_clause(table, clause, text, &SessionSnapshot::without_path());
         }
+
         // All three analyses share one catalog that has the table.
         let mut catalog = CatalogSnapshot::clone(&self.catalog);
         catalog.put(Arc::new(table.clone()));
-        let table = catalog.by_id(table.id).map_or(table, |own| &**own);
+        let table = catalog.by_id(table.id).map_or(table, |entry| &**entry);
+
         let bound = catalog.bind_clause(table, clause, text, &self.session_snapshot)?;
         crate::access::authorize::expression(&catalog, table, clause.kind, &bound)?;
         let (shared, exprs) =
             catalog.analyze_clause(table, Clause::of_kind(clause.kind), &bound, &SessionSnapshot::without_path())?;
-        exprs.into_iter().try_for_each(|expr| crate::object::support::check_expression(&shared, expr)).map(|()| bound)
+        for expr in exprs {
+            crate::object::support::check_expression(&shared, expr)?;
+        }
+        Ok(bound)
     }
 }
 
@@ -71,14 +76,14 @@ impl Dependents {
     fn in_order<'a>(&self, catalog: &'a CatalogSnapshot) -> Vec<&'a Object> {
         let mut ordered = Vec::new();
         let mut seen = BTreeSet::new();
-        let mut next = Vec::from_iter(self.objects.iter().rev().map(|id| (*id, false)));
-        while let Some((id, is_ready)) = next.pop() {
+        let mut stack = Vec::from_iter(self.objects.iter().rev().map(|id| (*id, false)));
+        while let Some((id, is_ready)) = stack.pop() {
             let Some(object) = catalog.object(id) else { continue };
             if is_ready {
                 ordered.extend(self.objects.contains(&id).then_some(object));
             } else if seen.insert(id) {
-                next.push((id, true));
-                next.extend(object.objects.iter().map(|needed| (*needed, false)));
+                stack.push((id, true));
+                stack.extend(object.objects.iter().map(|needed| (*needed, false)));
             }
         }
         ordered
@@ -94,6 +99,7 @@ impl Dependents {
             if now.object(old.id).is_none_or(|current| current.statements != old.statements) {
                 continue;
             }
+
             let new = before.rebound_object(old, &now).map_err(|error| unwritable(&old.name, &error))?;
             if (&new.statements, &new.schema) != (&old.statements, &old.schema) {
                 let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..new });
@@ -102,9 +108,11 @@ impl Dependents {
                 rewritten.push(new);
             }
         }
+
         if !rewritten.is_empty() {
             pending.put_objects(rewritten);
         }
+
         for id in &self.tables {
             if let Some(new) = before.rebound_table(*id, &now)?
                 && now.by_id(*id).is_some_and(|current| new != **current)
@@ -137,6 +145,7 @@ pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at
     if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {
         *default = catalog.bind(&old, (column.assignment(), default), &session)?;
     }
+
     for (kind, text) in table.texts_mut().into_iter().filter(|(kind, text)| kind.columns(text).contains(&column.name)) {
         *text = catalog.bind(&old, (kind, text), &session)?;
     }
@@ -155,13 +164,14 @@ pub fn follow_type(
     let catalog = &pending.catalog;
     for (kind, text) in table.texts_mut() {
         if kind.columns(text).contains(&retyped.columns[at].name) {
-            let anew = |_| {
+            let rebind = |_| {
                 let shown = catalog.shown_expression(old, (kind, text), &pending.session_snapshot.schemas, false)?;
                 pending.bind(&retyped, Clause::of_kind(kind), &shown)
             };
-            *text = catalog.bind(&retyped, (kind, text), &SessionSnapshot::without_path()).or_else(anew)?;
+            *text = catalog.bind(&retyped, (kind, text), &SessionSnapshot::without_path()).or_else(rebind)?;
         }
     }
+
     table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);
     crate::index::expression_index::update_key_types(catalog, table)?;
     crate::index::index_classes::recheck_after_type_change(catalog, table, at)

@@ -29,7 +29,7 @@ fn find_relation(
     match class {
         Class::Index => catalog.table_of_index(schema.as_deref(), name).map(|table| Securable::index(table, name)),
         Class::Sequence => {
-            catalog.resolve_sequence(schema.as_deref(), name).ok().map(|found| Securable::sequence(found))
+            catalog.resolve_sequence(schema.as_deref(), name).ok().map(|sequence| Securable::sequence(sequence))
         }
         _ => catalog.resolve(schema.as_deref(), name).ok().map(|table| Securable::table(table)),
     }
@@ -44,13 +44,15 @@ pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &RelationName) -> Sq
 pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
     match statement {
         Ddl::CreateTable(create) => {
-            create.parents.iter().try_for_each(|parent| owner(catalog, Class::Table, parent))?;
-            create
-                .columns
-                .iter()
-                .flat_map(|column| &column.type_name)
-                .try_for_each(|name| check_type_usage(catalog, name))?;
-            create.of_type.iter().try_for_each(|name| check_type_usage(catalog, &named_type(name)))?;
+            for parent in &create.parents {
+                owner(catalog, Class::Table, parent)?;
+            }
+            for name in create.columns.iter().flat_map(|column| &column.type_name) {
+                check_type_usage(catalog, name)?;
+            }
+            if let Some(name) = &create.of_type {
+                check_type_usage(catalog, &named_type(name))?;
+            }
             check_references_privilege(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
@@ -70,14 +72,17 @@ fn tables_to_lock<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Ite
 fn authorize_truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
     let tables: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
     let below: Vec<u32> = tables.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
+
     for table in tables.into_iter().chain(tables_to_lock(catalog, statement).filter(|table| !below.contains(&table.id)))
     {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
-        let restarts = truncate.restart_identity;
-        let mut restarted = catalog
-            .sequences()
-            .filter(|candidate| restarts && candidate.owner.is_some_and(|linked| linked.table == table.id));
-        restarted.try_for_each(|sequence| catalog.check_owner(&Securable::sequence(sequence)))?;
+        if truncate.restart_identity {
+            let owned_sequences =
+                catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|column| column.table == table.id));
+            for sequence in owned_sequences {
+                catalog.check_owner(&Securable::sequence(sequence))?;
+            }
+        }
     }
     Ok(())
 }
@@ -85,11 +90,16 @@ fn authorize_truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement:
 /// Checks that the user owns each relation that an ALTER TABLE affects: the named one, its descendants if the change
 /// recurses, and the second table of ATTACH PARTITION, INHERIT and the like.
 fn authorize_alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
-    let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
-    catalog.check_owner(&found)?;
+    let Ok(relation) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
+    catalog.check_owner(&relation)?;
+
     let recurses = !alter.only && alter.actions.iter().any(AlterAction::recurses);
-    let members = alter_table::table(catalog, alter).filter(|_| recurses).map(|table| catalog.descendants(table.id));
-    members.into_iter().flatten().try_for_each(|member| catalog.check_owner(&Securable::table(member)))?;
+    if recurses && let Some(table) = alter_table::table(catalog, alter) {
+        for member in catalog.descendants(table.id) {
+            catalog.check_owner(&Securable::table(member))?;
+        }
+    }
+
     for action in &alter.actions {
         check_references_privilege(catalog, action.constraints())?;
         match action {
@@ -150,13 +160,17 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
         | DatabaseStatement::RefreshVersion { name }
         | DatabaseStatement::Comment { name, .. } => (Some(name), None),
     };
+
     if let Some(database) = name.and_then(|name| catalog.database(name).ok()) {
         catalog.check_owner(&Securable::database(&database))?;
     }
-    match creates.filter(|_| !catalog.roles().may_create_databases(catalog.user())) {
-        Some(verb) => Err(denied(format!("permission denied to {verb} database"))),
-        None => Ok(()),
+
+    if let Some(verb) = creates
+        && !catalog.roles().may_create_databases(catalog.user())
+    {
+        return Err(denied(format!("permission denied to {verb} database")));
     }
+    Ok(())
 }
 
 /// Checks that the user may create an object with this definition, or change an existing one to it.
@@ -164,10 +178,12 @@ pub fn definition(catalog: &CatalogSnapshot, definition: &Definition, object: &p
     if catalog.is_superuser() {
         return Ok(());
     }
+
     if let Some(old) = catalog.object(definition.id) {
         let holder = catalog.holder(Entity::Object(old))?;
         catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", old.name)))?)?;
     }
+
     // A multirange type, or the shell of an operator, may be in another schema than its object.
     let old = catalog.definition(pg::oids::oid_of_relation(definition.id));
     let is_old = |namespace: u32| old.iter().flat_map(|old| &old.rows).any(|row| row.qualified_name().0 == namespace);
@@ -176,15 +192,17 @@ pub fn definition(catalog: &CatalogSnapshot, definition: &Definition, object: &p
             catalog.check(&catalog.securable_schema(&schema.name)?, acl::CREATE)?;
         }
     }
+
     check_referenced_objects(catalog, definition, object)
 }
 
 /// Fails with 42501 if only a superuser may define a routine, or if the user may not use its language.
 fn check_trusted(catalog: &CatalogSnapshot, function: &Function, aggregate: Option<&Aggregate>) -> SqlResult<()> {
     let has_internal_state = |aggregate: &Aggregate| {
-        aggregate.moving.iter().chain([&aggregate.plain]).any(|one| one.state_type == pg::oid::INTERNAL)
+        aggregate.moving.iter().chain([&aggregate.plain]).any(|mode| mode.state_type == pg::oid::INTERNAL)
     };
-    Err(denied(match (aggregate, function.language) {
+
+    let message = match (aggregate, function.language) {
         (Some(aggregate), _) if has_internal_state(aggregate) => "aggregate transition data type cannot be internal",
         (Some(_), _) => return Ok(()),
         _ if function.options.is_leakproof => "only superuser can define a leakproof function",
@@ -194,7 +212,8 @@ fn check_trusted(catalog: &CatalogSnapshot, function: &Function, aggregate: Opti
         }
         (_, pg::oids::C) => "permission denied for language c",
         _ => "permission denied for language internal",
-    }))
+    };
+    Err(denied(message))
 }
 
 /// Checks that the user may use the objects that a new or changed object refers to.
@@ -202,6 +221,7 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
     let id = definition.id;
     let aggregate = definition.first::<Aggregate>().map(|aggregate| &**aggregate);
     let relation = |oid: u32| catalog.securable(oid).ok_or_else(|| denied("permission denied for this relation"));
+
     match object.kind {
         ObjectKind::Trigger => definition.all::<Trigger>().try_for_each(|trigger| {
             catalog.check(&relation(trigger.relation)?, acl::TRIGGER)?;
@@ -224,6 +244,7 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
         ObjectKind::Schema | ObjectKind::View | ObjectKind::Type | ObjectKind::Operator => {}
         _ => return Err(denied(format!("must be superuser to create {}", object.name))),
     }
+
     let tables = object.tables.iter().filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
     for part in tables.chain(object.objects.iter().filter_map(|id| Securable::object(catalog.object(*id)?))) {
         catalog.check_schema_usage(&part)?;
@@ -240,17 +261,23 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
 /// Checks that the user has USAGE on each type that an expression (such as a new default) names, and on the schema of
 /// each function and operator.
 pub fn expression(catalog: &CatalogSnapshot, table: &TableDescriptor, kind: TextKind, bound: &str) -> SqlResult<()> {
-    let mut referenced = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
-    referenced.try_for_each(|part| catalog.check_schema_usage(&part))?;
+    let referenced = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
+    for part in referenced {
+        catalog.check_schema_usage(&part)?;
+    }
+
     let types = catalog.of_kind(ObjectKind::Type).filter_map(|object| Securable::object(object));
-    let closed = Vec::from_iter(types.filter(|found| catalog.check(found, acl::USAGE).is_err()));
-    if closed.is_empty() {
+    let forbidden_types = Vec::from_iter(types.filter(|securable| catalog.check(securable, acl::USAGE).is_err()));
+    if forbidden_types.is_empty() {
         return Ok(());
     }
+
     let references = catalog.references(table, (kind, bound))?;
     let types = references.into_iter().filter(|address| address.class == PG_TYPE);
-    let refused = types.filter_map(|address| catalog.securable(address.oid)).find(|found| closed.contains(found));
-    refused.map_or(Ok(()), |found| Err(found.refusal()))
+    let refused = types
+        .filter_map(|address| catalog.securable(address.oid))
+        .find(|securable| forbidden_types.contains(securable));
+    refused.map_or(Ok(()), |securable| Err(securable.refusal()))
 }
 
 /// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
@@ -260,6 +287,7 @@ pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -
     let referenced = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));
     let operators = referenced.iter().filter(|object| object.kind == ObjectKind::Operator);
     let indirect = operators.flat_map(|operator| &operator.objects).filter_map(|id| catalog.object(*id));
+
     for object in referenced.iter().copied().chain(indirect).filter(|object| object.kind == ObjectKind::Function) {
         if let Some(function) = Securable::object(object)
             && catalog.held(owner, &function).privileges & acl::EXECUTE == 0

@@ -27,17 +27,19 @@ const CONDITION: &str = "flaredb_condition_";
 
 /// Returns the table of a policy statement. Fails with 42P01 or 42809, or with 42501 unless the user owns it.
 pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResult<Table> {
-    let found = catalog.securable_relation(&statement.table)?;
-    catalog.check_owner(&found).map_err(|error| match statement.action {
+    let relation = catalog.securable_relation(&statement.table)?;
+    catalog.check_owner(&relation).map_err(|error| match statement.action {
         PolicyAction::Drop { .. } | PolicyAction::Comment(_) => {
-            denied(format!("must be owner of relation {}", found.name))
+            denied(format!("must be owner of relation {}", relation.name))
         }
         _ => error,
     })?;
-    let table = pg::oids::id_of(found.oid).and_then(|id| catalog.by_id(id)).filter(|_| found.class == Class::Table);
+
+    let table =
+        pg::oids::id_of(relation.oid).and_then(|id| catalog.by_id(id)).filter(|_| relation.class == Class::Table);
     table
         .cloned()
-        .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", found.name)))
+        .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", relation.name)))
 }
 
 /// Runs CREATE, ALTER or DROP POLICY, adding its changes to `pending`. Returns notices for the client.
@@ -56,8 +58,10 @@ pub async fn run(
         Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return skipped(&error.message),
         other => other?,
     };
+
     let object = Securable::table(&table);
     let mut protection = Protection::clone(&pending.catalog.protection(&object));
+
     let describe_policy = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
     let place = |name: &str| protection.policies.iter().position(|candidate| candidate.name == name);
     let duplicate_error = |name: &str| {
@@ -84,6 +88,7 @@ pub async fn run(
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", describe_policy(name))));
         }
     };
+
     let mut notices = Vec::new();
     match action {
         PolicyAction::Create { clauses, .. } | PolicyAction::Alter(clauses) => {
@@ -92,13 +97,16 @@ pub async fn run(
             for (condition, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
                 let Some(text) = text else { continue };
                 let old = condition.replace(store_condition(gateway, pending, &table, text, session_snapshot).await?);
-                old.into_iter().for_each(|old| pending.drop_object(old));
+                if let Some(old) = old {
+                    pending.drop_object(old);
+                }
             }
         }
         PolicyAction::Rename(to) => policy.name.clone_from(to),
         PolicyAction::Comment(text) => policy.comment = text.clone().filter(|text| !text.is_empty()),
         PolicyAction::Drop { .. } => policy.conditions().for_each(|id| pending.drop_object(id)),
     }
+
     if !matches!(action, PolicyAction::Drop { .. }) {
         protection.policies.push(policy);
         protection.policies.sort_by(|a, b| a.name.cmp(&b.name));
@@ -122,9 +130,11 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
         policy.roles =
             clauses.roles.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
     }
+
     if policy.roles.len() == 1 || !policy.roles.contains(&PUBLIC) {
         return Ok(None);
     }
+
     policy.roles = vec![PUBLIC];
     let warning = SqlError::notice(
         Severity::Warning,
@@ -147,6 +157,7 @@ async fn store_condition(
     let table_name = quoted(&table.name);
     let view =
         format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {text}");
+
     pending.catalog.analyze_clause(
         table,
         catalog::binding::Clause::new(analyzer::Place::Policy),
@@ -154,6 +165,7 @@ async fn store_condition(
         session_snapshot,
     )?;
     object::define(gateway, pending, &view, session_snapshot).await.map_err(SqlError::without_position)?;
+
     let view = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
     let view = view.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
     pending.put_object(Arc::new(ObjectDescriptor {

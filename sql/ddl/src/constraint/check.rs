@@ -26,17 +26,19 @@ pub fn described(
     if columns.iter().any(|name| table.position(name).is_none() && name != "tableoid") {
         return Err(SqlError::unsupported("a whole row in a check constraint"));
     }
+
     let name = match clause.name {
         Some(name) if taken_names.contains(&name) || table.not_null_named(&name).is_some() => {
             return Err(super::duplicate_constraint_error(table, &name));
         }
         Some(name) => name,
         None => {
-            let mut one = columns.iter();
-            let column = one.next().filter(|_| one.next().is_none()).map_or("", String::as_str);
+            let mut names = columns.iter();
+            let column = names.next().filter(|_| names.next().is_none()).map_or("", String::as_str);
             catalog.free_name(&table.schema, [&table.name, column], "check", taken_names)
         }
     };
+
     Ok(CheckDescriptor {
         id,
         name,

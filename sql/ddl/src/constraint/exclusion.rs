@@ -40,6 +40,7 @@ pub async fn add_declared(
             None => distinct.push(CreateIndex::clone(create)),
         }
     }
+
     for create in &distinct {
         let table = pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal("a new table is missing"))?;
         add(gateway, pending, &table, create, transaction).await?;
@@ -68,9 +69,11 @@ pub async fn add(
         Some(name) if table.has_constraint(name) => return Err(super::duplicate_constraint_error(table, name)),
         _ => {}
     }
+
     let id = gateway.new_ids(1).await?;
     Box::pin(expression_index::create(gateway, pending, table, create, id, transaction)).await?;
     crate::partition::check_keys(pending, table.id)?;
+
     let target = Target::new(Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table)));
     let reader = transaction.reader(gateway, &[table]).await?;
     transaction.guard.run(validate(&reader, &pending.catalog, &target, Some(id), transaction)).await
@@ -115,6 +118,7 @@ pub(crate) fn check_partition_key(table: &TableDescriptor, key: &pg::partition::
                     index.name
                 ));
             };
+
             let has_same_collation = *collation == 0 || *collation == table.collation_of(column);
             let elements = index.keys.iter().zip(&exclusion.operators);
             let matching = elements.filter(|(key, _)| has_same_collation && table.key_column(key) == Some(at));
@@ -147,6 +151,7 @@ fn check_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<()
         _ if create.keys.iter().any(|key| key.nulls_first) => "NULLS FIRST/LAST options",
         _ => return Ok(()),
     };
+
     let message = format!("access method \"{method}\" does not support {refused}");
     Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
@@ -157,6 +162,7 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
     }
+
     let mut column_names =
         create.keys.iter().filter_map(|key| key.column()).chain(create.included.iter().map(String::as_str));
     match column_names.find(|name| table.place_of(name).is_err()) {
@@ -181,10 +187,10 @@ pub(crate) fn resolve_operators(
     let Some(exclusion) = &create.exclusion else { return Ok(()) };
     for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
         let type_oid = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
-        let found = catalog.class_of_key(&create.method, type_oid, key.class.as_ref())?;
-        Element { of: type_oid, class: found.class, operator: operator.pair() }.check()?;
-        index_classes::check_equality(true, found, type_oid)?;
-        index_classes::set_key_class(key, found);
+        let key_class = catalog.class_of_key(&create.method, type_oid, key.class.as_ref())?;
+        Element { of: type_oid, class: key_class.class, operator: operator.pair() }.check()?;
+        index_classes::check_equality(true, key_class, type_oid)?;
+        index_classes::set_key_class(key, key_class);
     }
     Ok(())
 }
@@ -195,6 +201,7 @@ pub(crate) fn recheck_after_type_change(catalog: &CatalogSnapshot, index: &Expre
     if let Some(period) = exclusion.key.and(index.keys.last()) {
         check_period_type(&period.expr, period.column_type.pg_type)?;
     }
+
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
         let type_oid = key.column_type.pg_type.oid();
         let class = catalog.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref())?.class;

@@ -81,9 +81,11 @@ pub async fn add(
             add_using_index(gateway, pending, table, key, index, transaction).await
         }
         Constraint::Key(key) if key.primary => {
-            key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
-            primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, transaction)
-                .await
+            for name in &key.columns {
+                table.place_of(name)?;
+            }
+            let key = create_table::read_key(key, &table.columns)?;
+            primary_key::add_key(gateway, pending, table, key, transaction).await
         }
         Constraint::Key(key) => {
             index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, transaction).await
@@ -107,11 +109,12 @@ async fn add_using_index(
     let name = key.name.as_deref().unwrap_or(old).to_owned();
     let primary = key.primary;
     let deferral = key.deferral;
+
     let unfit = |message: String| {
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("Cannot create a primary key or unique constraint using such an index."))
     };
-    let found = match table.public_indexes().find(|index| index.name == old) {
+    let old_index = match table.public_indexes().find(|index| index.name == old) {
         _ if table.family.partitioned_by.is_some() => {
             let message = "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -135,37 +138,44 @@ async fn add_using_index(
         Some(index) if index.columns.iter().all(|column| !column.descending && !column.nulls_first) => index,
         _ => return unfit(format!("index \"{old}\" is not a valid index of all rows by plain columns")),
     };
+
     if name != old && (pending.catalog.has_relation(&table.schema, &name) || table.has_constraint(&name)) {
         return Err(store::duplicate_relation(&name));
     }
-    if primary && !found.nulls_distinct {
+    if primary && !old_index.nulls_distinct {
         let message = "primary keys cannot use NULLS NOT DISTINCT indexes";
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+
     if !primary && deferral == Deferral::Never {
         let mut new = foreign_key::next(table);
-        new.indexes
-            .iter_mut()
-            .filter(|index| index.id == found.id)
-            .for_each(|index| (index.constraint, index.name) = (true, name.clone()));
+        for index in new.indexes.iter_mut().filter(|index| index.id == old_index.id) {
+            index.constraint = true;
+            index.name.clone_from(&name);
+        }
         pending.put(Arc::new(new));
         return Ok(());
     }
-    let is_attached = catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == found.id);
-    if is_attached || !foreign_key::on_table(&pending.catalog, table, found.id).is_empty() {
+
+    let is_attached =
+        catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == old_index.id);
+    if is_attached || !foreign_key::on_table(&pending.catalog, table, old_index.id).is_empty() {
         return Err(SqlError::unsupported(
             "PRIMARY KEY or a deferrable constraint USING an index that a foreign key or a partitioned index uses",
         ));
     }
-    let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, found.id);
+
+    let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, old_index.id);
     let hints = Vec::from_iter(hints.map(str::to_owned));
-    index::remove(pending, table, found.id);
+    index::remove(pending, table, old_index.id);
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+
     let name = Some(name);
-    let columns = found.columns.iter().map(|column| column.at).collect();
-    let included = found.included.clone();
-    let nulls_distinct = found.nulls_distinct;
-    let hash_shards = found.hash_shards;
+    let columns = old_index.columns.iter().map(|column| column.at).collect();
+    let included = old_index.included.clone();
+    let nulls_distinct = old_index.nulls_distinct;
+    let hash_shards = old_index.hash_shards;
+
     if primary {
         let key = Key { name, columns, deferral, hash_shards, included, hints };
         return primary_key::add_key(gateway, pending, &table, key, transaction).await;
@@ -196,12 +206,13 @@ async fn add_check(
     let id = gateway.new_ids(1).await?;
     let taken_names: Vec<String> = constraint_names(table);
     let not_valid = not_valid || !clause.enforced;
-    let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
+    let descriptor = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
     if !not_valid {
-        check_rows(gateway, pending, table, &described, transaction).await?;
+        check_rows(gateway, pending, table, &descriptor, transaction).await?;
     }
+
     let mut new = foreign_key::next(table);
-    new.checks.push(described);
+    new.checks.push(descriptor);
     new.checks.sort_by(|a, b| a.name.cmp(&b.name));
     pending.put(Arc::new(new));
     Ok(())
@@ -218,6 +229,7 @@ pub(crate) async fn enforce_check(
     let Some(at) = table.checks.iter().position(|check| check.name == name && !check.enforced) else { return Ok(()) };
     let enforced = CheckDescriptor { enforced: true, not_valid: false, ..table.checks[at].clone() };
     check_rows(gateway, pending, table, &enforced, transaction).await?;
+
     let mut new = foreign_key::next(table);
     new.checks[at] = enforced;
     pending.put(Arc::new(new));
@@ -258,6 +270,7 @@ pub async fn validate(
     let declared = crate::partition::partition_constraint::foreign_key_of(&pending.catalog, table, name)
         .map(|key| key.name.clone());
     let name = declared.as_deref().unwrap_or(name);
+
     if table.checks.iter().any(|check| check.name == name && !check.enforced)
         || table.foreign_keys.iter().any(|key| key.name == name && !key.enforced)
     {
@@ -266,6 +279,7 @@ pub async fn validate(
             "cannot validate NOT ENFORCED constraint",
         ));
     }
+
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
             if table.checks[at].not_valid {
@@ -276,6 +290,7 @@ pub async fn validate(
             }
             return Ok(());
         }
+
         if table.has_constraint(name) {
             let message = format!("cannot validate constraint \"{name}\" of relation \"{}\"", table.name);
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
@@ -283,15 +298,16 @@ pub async fn validate(
         }
         return Err(unknown_constraint_error(table, name));
     };
+
     if key.validated {
         return Ok(());
     }
     validate::foreign_key(gateway, transaction, &pending.catalog, table, key).await?;
+
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-    new.foreign_keys
-        .iter_mut()
-        .filter(|foreign_key| foreign_key.name == name)
-        .for_each(|foreign_key| foreign_key.validated = true);
+    for foreign_key in new.foreign_keys.iter_mut().filter(|foreign_key| foreign_key.name == name) {
+        foreign_key.validated = true;
+    }
     pending.put(Arc::new(new));
     Ok(())
 }

@@ -33,22 +33,28 @@ pub async fn add_key(
     if let Some(name) = key.name.as_deref().filter(|name| table.has_constraint(name) && !table.has_index(name)) {
         return Err(super::duplicate_constraint_error(table, name));
     }
+
     let key = match key.beside_rows() {
         Ok(unique) => return index::add(gateway, pending, table, unique, transaction).await,
         Err(key) => key,
     };
     let constraint =
         key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
+
     // Keep all columns except the hidden row id, which is not necessarily the last one.
     let kept_positions: Vec<usize> = table.visible().map(|(at, _)| at).collect();
     let place = |at: usize| kept_positions.iter().position(|candidate| *candidate == at).unwrap_or_default();
     let mut new = foreign_key::next(table).with_columns(&kept_positions);
     new.key = key.columns.into_iter().map(place).collect();
-    new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
+    for at in &new.key {
+        new.columns[*at].nullable = false;
+    }
     new.primary_key = Some(constraint);
     new.hash_shards = key.hash_shards;
+
     let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
     crate::table::hint::of_primary_key(&mut new, &included, &key.hints);
+
     crate::table::alter::remap_referenced_columns(pending, table, &kept_positions);
     let sources = kept_positions.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
@@ -68,11 +74,13 @@ pub async fn drop(
     new.primary_key = None;
     new.hash_shards = 0;
     sources.push(Source::RowId);
+
     crate::table::hint::of_primary_key(&mut new, &[], &[]);
     new.unlink_primary_index();
     // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
     if table.annotation(AnnotationKind::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
         new.annotate(AnnotationKind::Cluster, WHOLE, None);
     }
+
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }

@@ -32,9 +32,10 @@ pub async fn foreign_key(
     key: &ForeignKeyDescriptor,
 ) -> SqlResult<()> {
     let Some(parent) = catalog.by_id(key.parent) else { return Ok(()) };
-    first_orphan(gateway, transaction, catalog, child, parent, key)
-        .await?
-        .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
+    match first_orphan(gateway, transaction, catalog, child, parent, key).await? {
+        Some(values) => Err(orphan(child, parent, key, &values)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the foreign key values of the first row that has no parent. All tables are read at one snapshot.
@@ -47,8 +48,9 @@ pub async fn first_orphan(
     key: &ForeignKeyDescriptor,
 ) -> SqlResult<Option<Vec<Datum>>> {
     let holders = catalog.holders(key)?;
-    let read = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
-    let txn = transaction.reader(gateway, &read).await?;
+    let tables = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
+    let txn = transaction.reader(gateway, &tables).await?;
+
     let search = Box::pin(async {
         let mut join = AntiJoin::new(&txn, catalog, child, parent, key)?;
         let mut scan = FullScan::new(&txn, child, &key.columns, false);
@@ -80,7 +82,10 @@ pub async fn check(gateway: &Gateway, transaction: &DdlTransaction<'_>, table: &
     let test = |batch: &FullScan| {
         let mut holds = check.for_many_rows(&transaction.evaluator);
         batch.for_each_row(&mut |_, row| {
-            holds(row)?.then_some(()).ok_or_else(|| violated_by_some_row(table, &check.name))
+            if !holds(row)? {
+                return Err(violated_by_some_row(table, &check.name));
+            }
+            Ok(())
         })
     };
     test_batches(gateway, transaction, table, &check.columns(), &test).await
@@ -108,6 +113,7 @@ async fn test_batches(
     test: &(dyn Fn(&FullScan) -> SqlResult<()> + Sync),
 ) -> SqlResult<()> {
     let txn = transaction.reader(gateway, &[table]).await?;
+
     let tests = Box::pin(async {
         let mut scan = FullScan::new(&txn, table, columns, false);
         let mut job = ScanJob::new(gateway, table, JobKind::Validation);

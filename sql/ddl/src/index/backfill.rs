@@ -57,6 +57,7 @@ pub async fn load(
         unique,
         CHUNK_BYTES,
     );
+
     let mut scan = FullScan::new(reader, table, &index.input_columns(), true);
     let mut has_entries = false;
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
@@ -67,15 +68,19 @@ pub async fn load(
             has_entries = true;
             is_full = loader.push(key, value);
         })?;
+
         if has_entries && !had_entries {
+            // The index is noted as garbage before its first entries are stored, so that a crash cannot leak them.
             gateway.note_garbage(garbage).await?;
         }
         if is_full {
             loader.advance().await.map_err(not_created)?;
         }
+
         transaction.backend.progresses(rows, 0);
         job.advance(rows).await?;
     }
+
     loader.finish().await.map_err(not_created)?;
     job.succeed();
     Ok(has_entries)
@@ -109,12 +114,15 @@ pub async fn load_at(
         // Sorting fails on a duplicate key. The caller then falls back to `load`, which reports the duplicate.
         runs.push(entries.sort().ok());
     }
+
     let (Some(then), Some(now)) = (runs.pop().flatten(), runs.pop().flatten()) else { return Ok(false) };
     if then != now {
         return Ok(false);
     }
+
     gateway.note_garbage(Garbage::Index(table.storage_id, index.descriptor.id)).await?;
-    Ok(older.load_at(snapshot, now).await.map(|()| true)?)
+    older.load_at(snapshot, now).await?;
+    Ok(true)
 }
 
 /// Backfills an index in batches while others write. The index is not public yet, but all writers maintain it.
@@ -127,17 +135,20 @@ pub async fn beside_writers(
     let target = Target::new(Arc::clone(table));
     let Some(codec) = target.indexes.iter().find(|candidate| candidate.descriptor.id == index) else { return Ok(()) };
     let rebuild = Rebuild { target: &target, index: codec, evaluator: transaction.evaluator };
+
     let mut rest = table.rows();
     let clock = &gateway.config().clock;
     let mut rows = BATCH_ROWS;
-    let mut since = clock.now();
+    let mut last_progress = clock.now();
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     loop {
         match fill_batch(gateway, rebuild, &rest, rows).await {
             // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
             // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
             Ok(None) if codec.descriptor.unique => {
-                return Box::pin(rebuild.beside_writers(gateway)).await.map(|()| job.succeed());
+                Box::pin(rebuild.beside_writers(gateway)).await?;
+                job.succeed();
+                return Ok(());
             }
             Ok(None) => {
                 job.succeed();
@@ -149,9 +160,9 @@ pub async fn beside_writers(
                 // Continue after the row `last`. No row key is a prefix of another, so `prefix_end` skips no other row.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
                 rows = (rows * 2).min(BATCH_ROWS);
-                since = clock.now();
+                last_progress = clock.now();
             }
-            Err(error) if error.is_retryable() && clock.now().since(since) < PATIENCE => {
+            Err(error) if error.is_retryable() && clock.now().since(last_progress) < PATIENCE => {
                 rows = (rows / 2).max(1);
                 clock.sleep(PAUSE).await;
             }
@@ -179,18 +190,21 @@ async fn fill_batch(
             last = Some((key, last.map_or(1, |(_, count)| count + 1)));
         }
     }
+
     for (entry, row) in unwritten_entries(&txn, target, index, entries).await? {
-        match if entry.unique {
+        let outcome = if entry.unique {
             txn.insert(entry.key.clone(), entry.value)
         } else {
             txn.put(entry.key.clone(), entry.value)
-        } {
+        };
+        match outcome {
             Err(kv::Error::AlreadyExists { .. }) => {
                 return Err(not_created(target.duplicate_in(index, &entry.key, &row)));
             }
             other => other?,
         }
     }
+
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(last),
         // Another transaction has just written or locked the same index entry. That may be a duplicate, or just an
@@ -213,10 +227,11 @@ async fn unwritten_entries(
     if !index.descriptor.unique {
         return Ok(entries);
     }
+
     let keys: Vec<Bytes> = entries.iter().map(|(entry, _)| entry.key.clone()).collect();
     let mut missing = Vec::with_capacity(entries.len());
-    for ((entry, row), found) in entries.into_iter().zip(txn.get_many(&keys).await?) {
-        match found {
+    for ((entry, row), stored_value) in entries.into_iter().zip(txn.get_many(&keys).await?) {
+        match stored_value {
             None => missing.push((entry, row)),
             Some(value) if value == entry.value => {}
             Some(_) => return Err(not_created(target.duplicate_in(index, &entry.key, &row))),

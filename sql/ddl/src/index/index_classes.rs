@@ -26,10 +26,12 @@ pub(crate) fn resolve_operator_classes(
     if method != "btree" {
         crate::table::hint::check_method(create)?;
     }
+
     for key in &mut resolved.keys {
         if key.column().is_none() && pg::binding::is_untyped_literal(&key.expr.text) {
             catalog.class_of_key(&method, pg::oid::UNKNOWN, key.class.as_ref())?;
         }
+
         let column_type = match key.column() {
             Some(name) => table.position(name).map(|at| table.columns[at].column_type),
             // An invalid expression is reported later, when the index is described.
@@ -42,16 +44,17 @@ pub(crate) fn resolve_operator_classes(
         else {
             continue;
         };
-        let found = catalog.class_of_key(&method, type_oid, key.class.as_ref())?;
-        check_equality(create.unique, found, type_oid)?;
-        set_key_class(key, found);
+
+        let key_class = catalog.class_of_key(&method, type_oid, key.class.as_ref())?;
+        check_equality(create.unique, key_class, type_oid)?;
+        set_key_class(key, key_class);
     }
     Ok(resolved)
 }
 
 /// Writes the class of a key in its stored form.
-pub(crate) fn set_key_class(key: &mut IndexKey, found: KeyClass<'_>) {
-    key.class = (!found.is_default || !key.class_parameters.is_empty()).then(|| found.stored_name());
+pub(crate) fn set_key_class(key: &mut IndexKey, key_class: KeyClass<'_>) {
+    key.class = (!key_class.is_default || !key.class_parameters.is_empty()).then(|| key_class.stored_name());
 }
 
 /// Fails with 0A000 for a unique index whose class has another equality than the key's type `type_oid`.
@@ -76,13 +79,10 @@ pub(crate) fn recheck_after_type_change(
             let computed = index.on_expressions.and_then(|expression_index| expression_index.keys.get(place));
             let is_affected = column.number == table.columns[at].id
                 || computed.is_some_and(|key| pg::binding::columns_of(&key.expr).contains(&table.columns[at].name));
-            if let Some(key) = column.key.as_ref().filter(|_| is_affected) {
+            if is_affected && let Some(key) = &column.key {
                 let type_oid = column.column_type.pg_type.oid();
-                check_equality(
-                    index.unique,
-                    catalog.class_of_stored_key(method, type_oid, key.class.as_ref())?,
-                    type_oid,
-                )?;
+                let key_class = catalog.class_of_stored_key(method, type_oid, key.class.as_ref())?;
+                check_equality(index.unique, key_class, type_oid)?;
             }
         }
     }

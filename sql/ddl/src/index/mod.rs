@@ -72,21 +72,24 @@ pub struct UniqueClause {
 /// repeated one, and 54011 for too many.
 pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
     let objects = if key.primary { "primary keys" } else { "unique constraints" };
-    let mut keyed = columns.iter().filter(|column| !column.hidden && key.columns.contains(&column.name));
-    keyed.try_for_each(|column| crate::table::column::check_not_virtual(column, objects))?;
+    for column in columns.iter().filter(|column| !column.hidden && key.columns.contains(&column.name)) {
+        crate::table::column::check_not_virtual(column, objects)?;
+    }
+
     let located = |error: SqlError| if error.sqlstate == SqlState::UNDEFINED_COLUMN { error.at(key.at) } else { error };
-    let found = key_positions(&key.columns, columns, "named in key").map_err(located)?;
-    if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
+    let positions = key_positions(&key.columns, columns, "named in key").map_err(located)?;
+    if let Some(twice) = (1..positions.len()).find(|at| positions[..*at].contains(&positions[*at])) {
         let kind = if key.primary { "primary key" } else { "unique" };
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message).at(key.at));
     }
+
     let (hash_shards, hints) = crate::table::hint::of_constraint(&key.parameters)?;
     Ok(UniqueClause {
         hash_shards,
         hints,
         name: key.name.clone(),
-        columns: found,
+        columns: positions,
         included: include_positions(&key.included, columns)?,
         nulls_distinct: !key.nulls_not_distinct,
         deferral: key.deferral,
@@ -105,7 +108,8 @@ fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
     }
-    let mut found = Vec::with_capacity(names.len());
+
+    let mut positions = Vec::with_capacity(names.len());
     for name in names {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
         let at = at.ok_or_else(|| {
@@ -114,9 +118,9 @@ fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -
         })?;
         crate::table::column::check_not_virtual(&columns[at], "indexes")?;
         crate::table::column::indexable(&columns[at])?;
-        found.push(at);
+        positions.push(at);
     }
-    Ok(found)
+    Ok(positions)
 }
 
 /// Returns the positions of the INCLUDE columns. Fails with 42703 for an unknown column.
@@ -172,6 +176,7 @@ pub fn unique_index(
             taken_names,
         ),
     };
+
     let column = |at| IndexColumn { at, descending: false, nulls_first: false };
     Ok(IndexDescriptor {
         id,
@@ -200,12 +205,16 @@ pub async fn add(
     let id = gateway.new_ids(1).await?;
     let mut new = (**table).clone();
     new.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
+
     let index = unique_index(&pending.catalog, table, unique, id, &[])?;
     if index.primary {
-        index.columns.iter().for_each(|column| new.columns[column.at].nullable = false);
+        for column in &index.columns {
+            new.columns[column.at].nullable = false;
+        }
     }
     new.indexes.push(index.clone());
     new.version += 1;
+
     let codec = IndexCodec::new(&new, &index);
     fill_in(gateway, pending, table, new, codec, transaction).await
 }
@@ -221,21 +230,26 @@ pub async fn create(
         let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
+
     let table = pending.catalog.relation(&create.table)?.clone();
     if create.exclusion.is_some() {
-        return Box::pin(crate::constraint::exclusion::add(gateway, pending, &table, create, transaction))
-            .await
-            .map(|()| None);
+        Box::pin(crate::constraint::exclusion::add(gateway, pending, &table, create, transaction)).await?;
+        return Ok(None);
     }
+
     check_no_system_column(&table, create)?;
     let create = &index_classes::resolve_operator_classes(pending, &table, create)?;
-    create.keys.iter().try_for_each(|key| crate::table::hint::check_class_parameters(key, &create.method))?;
+    for key in &create.keys {
+        crate::table::hint::check_class_parameters(key, &create.method)?;
+    }
+
     if expression_index::is_expression_index(create, &table) {
         if crate::table::hint::hash_shards(&create.parameters)?.0 > 0 {
             return Err(SqlError::unsupported(
                 "a hash-sharded index with an expression, a collation, a predicate or another method than btree",
             ));
         }
+
         let duplicate_name = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
         return match duplicate_name {
             Some(name) if create.if_not_exists => {
@@ -249,6 +263,7 @@ pub async fn create(
             }
         };
     }
+
     let mut index = build_descriptor(&pending.catalog, &table, create)?;
     crate::table::hint::of_constraint(&create.parameters)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
@@ -259,10 +274,12 @@ pub async fn create(
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
+
     index.id = gateway.new_ids(1).await?;
     let mut new = foreign_key::next(&table);
     new.indexes.push(index.clone());
     crate::table::hint::of_new_index(&mut new, create)?;
+
     if create.concurrently {
         let push = |table: &mut TableDescriptor| {
             table.indexes.push(index.clone());
@@ -280,8 +297,8 @@ pub async fn create(
 fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
     for text in create.keys.iter().map(|key| &key.expr.text).chain(&create.predicate) {
-        let read = pg::binding::columns_of(text);
-        if read.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
+        let columns = pg::binding::columns_of(text);
+        if columns.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
             return Err(SqlError::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "index creation on system columns is not supported",
@@ -304,6 +321,7 @@ fn build_descriptor(
         descending: key.descending,
         nulls_first: key.nulls_first,
     };
+
     let included = include_positions(&create.included, &table.columns)?;
     let name = match &create.name {
         Some(name) => name.clone(),
@@ -312,6 +330,7 @@ fn build_descriptor(
             catalog.free_name(&table.schema, [&table.name, &joined(table, &all)], "idx", &[])
         }
     };
+
     Ok(IndexDescriptor {
         id: 0,
         name,
@@ -344,51 +363,55 @@ pub async fn fill_in(
     if unpublished {
         pending.fill(table.storage_id);
     }
+
     let reader = transaction.reader(gateway, &[table]).await?;
     let entries = (table.storage_id, index.id);
-    let snapshot = transaction.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
-    let filled = transaction.guard.run(async {
+    let snapshot = transaction
+        .snapshot
+        .filter(|usable_from| !unpublished && pending.catalog.usable_from(table.id) <= *usable_from);
+    let backfill = transaction.guard.run(async {
         transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
-        if let Some((older, at)) = transaction.txn.as_ref().zip(snapshot)
-            && backfill::load_at(gateway, &reader, older, at, &new, &codec, transaction).await?
+        if let Some((older, usable_from)) = transaction.txn.as_ref().zip(snapshot)
+            && backfill::load_at(gateway, &reader, older, usable_from, &new, &codec, transaction).await?
         {
-            return validate::unique(gateway, &new, &index).await.map(|()| at);
+            return validate::unique(gateway, &new, &index).await.map(|()| usable_from);
         }
+
         let has_entries = backfill::load(gateway, &reader, &new, codec, transaction).await?;
-        // `at` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
+        // `usable_from` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
         // single-statement transaction: `reader` began after the table was locked, so its timestamp will do.
-        let at =
+        let usable_from =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
-        validate::unique(gateway, &new, &index).await.map(|()| at)
+        validate::unique(gateway, &new, &index).await.map(|()| usable_from)
     });
-    let at = match filled.await {
-        Ok(at) => at,
+
+    let usable_from = match backfill.await {
+        Ok(usable_from) => usable_from,
         Err(error) => {
             gateway.collect_indexes(vec![entries]);
             return Err(error);
         }
     };
+
     pending.unpublished_indexes.push(entries);
     if unpublished {
         pending.put(new)
     } else {
-        pending.put_indexed(new, index.id, at)
+        pending.put_indexed(new, index.id, usable_from)
     }
     Ok(())
 }
 
 /// Sets the build state (delete-only, write-only or public) of the index with this id.
 pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
-    table
-        .indexes
-        .iter_mut()
-        .filter(|index| index.id == id)
-        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
-    table
-        .expression_indexes
-        .iter_mut()
-        .filter(|index| index.id == id)
-        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+    for index in table.indexes.iter_mut().filter(|index| index.id == id) {
+        index.public = public;
+        index.only_pruned = only_pruned;
+    }
+    for index in table.expression_indexes.iter_mut().filter(|index| index.id == id) {
+        index.public = public;
+        index.only_pruned = only_pruned;
+    }
 }
 
 /// Builds the index with this id without blocking writers. `push` adds the index to a table's descriptor.
@@ -404,13 +427,19 @@ pub async fn build_concurrently(
         push(table);
         set_state(table, index, false, true);
     };
+
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
     let (_, version) = update_descriptor(gateway, table.id, Some(table.version), add).await?;
+
     let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
-    let filled = transaction.guard.run(async {
+    let build = transaction.guard.run(async {
+        // Delete-only comes first: every writer must remove a row's entries before any writer adds them, or entries
+        // would outlive their rows.
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
+
+        // Write-only: once all writers maintain the index, the backfill cannot miss a concurrent write.
         let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
         let (written, version) = update_descriptor(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
@@ -421,18 +450,21 @@ pub async fn build_concurrently(
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
         backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
     });
-    if let Err(error) = filled.await {
+
+    if let Err(error) = build.await {
         abandon_build(gateway, table.id, index).await;
         return Err(error);
     }
+
+    // Only a complete index may be read.
     let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
     let (table, version) = update_descriptor(gateway, table.id, None, open).await?;
     gateway.publish(version).await?;
-    if table.stored_indexes().any(|(id, _)| id == index) {
-        Ok(())
-    } else {
-        Err(SqlError::serialization("Another session dropped the index while it was built."))
+
+    if !table.stored_indexes().any(|(id, _)| id == index) {
+        return Err(SqlError::serialization("Another session dropped the index while it was built."));
     }
+    Ok(())
 }
 
 /// Changes a table's descriptor in a separate transaction. Returns the new descriptor and the catalog version to
@@ -449,20 +481,23 @@ pub(crate) async fn update_descriptor(
         let table = catalog.by_id(id).filter(|table| expected.is_none_or(|version| version == table.version));
         let table =
             table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;
+
         let mut new = (**table).clone();
         change(&mut new);
         new.version += 1;
         let new = Arc::new(new);
+
         let expected = BTreeMap::from([(id, table.version)]);
         let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, ..Default::default() };
-        let changed = match gateway.write_catalog(&txn, &changes, None).await {
+        let outcome = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
                 txn.commit(options).await.map(|_| version).map_err(SqlError::from)
             }
             Err(error) => Err(error),
         };
-        match changed {
+
+        match outcome {
             Ok(version) => return Ok((new, version)),
             Err(error) if error.is_retryable() => {
                 txn.rollback();
@@ -476,15 +511,12 @@ pub(crate) async fn update_descriptor(
 
 /// Returns an index whose concurrent build has failed to the delete-only state, in which it constrains no write.
 pub async fn abandon_build(gateway: &Gateway, table: u32, index: u32) {
-    let changed = match update_descriptor(gateway, table, None, |table: &mut TableDescriptor| {
-        set_state(table, index, false, true)
-    })
-    .await
-    {
+    let delete_only = |table: &mut TableDescriptor| set_state(table, index, false, true);
+    let outcome = match update_descriptor(gateway, table, None, delete_only).await {
         Ok((_, version)) => gateway.publish(version).await,
         Err(error) => Err(error),
     };
-    if let Err(error) = changed {
+    if let Err(error) = outcome {
         tracing::warn!(table, index, %error, "writers go on maintaining an index that could not be built");
     }
 }

@@ -12,13 +12,17 @@ use pg::ast::Node;
 
 /// Fails with 42501 if the statement defines a class, a family or their members, and the user is no superuser.
 pub(crate) fn authorize(catalog: &CatalogSnapshot, statement: &Node) -> SqlResult<()> {
+    if catalog.is_superuser() {
+        return Ok(());
+    }
+
     let (action, name) = match statement {
-        _ if catalog.is_superuser() => return Ok(()),
         Node::CreateOpClassStmt(create) => ("create an operator class", &create.opclassname),
         Node::CreateOpFamilyStmt(create) => ("create an operator family", &create.opfamilyname),
         Node::AlterOpFamilyStmt(alter) => ("alter an operator family", &alter.opfamilyname),
         _ => return Ok(()),
     };
+
     if let [.., Some(Node::String(schema)), _] = &name[..] {
         catalog.check(&catalog.securable_schema(schema)?, acl::USAGE)?;
     }

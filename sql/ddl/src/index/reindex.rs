@@ -71,6 +71,7 @@ impl Rebuild<'_> {
         if index.public {
             return self.beside_writers(gateway).await;
         }
+
         // The index is invalid, because a CREATE INDEX CONCURRENTLY was interrupted. Resume that build, starting by
         // publishing the index's current state again: some nodes may not have seen it.
         let mut version = None;
@@ -78,6 +79,7 @@ impl Rebuild<'_> {
             if public {
                 self.beside_writers(gateway).await?;
             }
+
             let step = |table: &mut TableDescriptor| set_state(table, index.id, public, only_pruned);
             let (changed, catalog_version) = update_descriptor(gateway, table, version, step).await?;
             version = Some(changed.version);
@@ -121,9 +123,12 @@ impl Rebuild<'_> {
         while let Some(batch) = batches.next().await? {
             for (key, value) in batch {
                 let row = self.target.codec.decode(&key, &value)?;
-                comparison.entries_of(&key, &row)?.iter().for_each(|expected| digest.add_expected(&expected.entry));
+                for expected in comparison.entries_of(&key, &row)? {
+                    digest.add_expected(&expected.entry);
+                }
             }
         }
+
         comparison.subtract_stored(&mut digest).await?;
         Ok(digest)
     }
@@ -142,9 +147,12 @@ impl Rebuild<'_> {
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
             let writes = self.repair_writes(txn, batch, |key| digest.may_differ(key)).await?;
-            has_repairs |= !writes.is_empty();
+            if writes.is_empty() {
+                continue;
+            }
+
+            has_repairs = true;
             match destination {
-                _ if writes.is_empty() => {}
                 RepairTransactions::Transaction(txn, locking) => write(txn, locking, writes).await?,
                 RepairTransactions::Batches(gateway) => self.commit_batches(gateway, &keys).await?,
             }
@@ -165,6 +173,7 @@ impl Rebuild<'_> {
             batch.retain(|(key, _)| may_differ(key));
             return Ok(comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect());
         }
+
         let rows =
             batch.iter().map(|(key, value)| self.target.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
         let mut expected = Vec::with_capacity(rows.len());
@@ -172,6 +181,7 @@ impl Rebuild<'_> {
             expected.extend(comparison.entries_of(key, row)?);
         }
         expected.retain(|expected| may_differ(&expected.entry.key));
+
         let mut keys = BTreeSet::new();
         let mut writes = Vec::new();
         for (ExpectedEntry { entry, row }, is_duplicate) in comparison.missing(expected).await? {
@@ -188,12 +198,16 @@ impl Rebuild<'_> {
     async fn commit_batches(self, gateway: &Gateway, mut keys: &[Bytes]) -> SqlResult<()> {
         let clock = &gateway.config().clock;
         let mut size = keys.len();
-        let mut since = clock.now();
+        let mut last_progress = clock.now();
         while !keys.is_empty() {
             let (batch, rest) = keys.split_at(size.min(keys.len()));
             match self.commit_batch(gateway, batch).await {
-                Ok(()) => (keys, size, since) = (rest, batch.len() * 2, clock.now()),
-                Err(error) if error.is_retryable() && clock.now().since(since) < BATCH_TIMEOUT => {
+                Ok(()) => {
+                    keys = rest;
+                    size = batch.len() * 2;
+                    last_progress = clock.now();
+                }
+                Err(error) if error.is_retryable() && clock.now().since(last_progress) < BATCH_TIMEOUT => {
                     size = batch.len().div_ceil(2);
                     clock.sleep(RETRY_PAUSE).await;
                 }
@@ -208,6 +222,7 @@ impl Rebuild<'_> {
         let values = txn.get_many(keys).await?;
         let batch = Vec::from_iter(keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))));
         write(&txn, None, self.repair_writes(&txn, batch, |_| true).await?).await?;
+
         match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
             Ok(_) => Ok(()),
             Err(kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
@@ -223,6 +238,7 @@ async fn write(txn: &Txn, locking: Option<&RowLocking>, writes: IndexWrites) -> 
         let keys = Vec::from_iter(writes.iter().map(|(key, _)| key.clone()));
         locking.lock(txn, &keys, RowLockMode::Update, true).await?;
     }
+
     for (key, value) in writes {
         match value {
             Some(value) => txn.put(key, value)?,

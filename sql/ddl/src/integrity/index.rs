@@ -132,10 +132,11 @@ impl IndexComparison<'_> {
     pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
         let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
         let mut stored = Vec::with_capacity(keys.len());
-        let mut missing = Vec::new();
         for keys in keys.chunks(BATCH_KEYS) {
             stored.extend(self.txn.get_many(keys).await?);
         }
+
+        let mut missing = Vec::new();
         for (expected, stored) in expected.into_iter().zip(stored) {
             let is_duplicate = match stored {
                 Some(value) if value == expected.entry.value => continue,
@@ -162,6 +163,7 @@ impl IndexComparison<'_> {
                 Err(_) => dangling.push(key),
             }
         }
+
         for (entries, row_keys) in entries.chunks(FETCHED_ROWS).zip(row_keys.chunks(FETCHED_ROWS)) {
             let rows = self.txn.get_many(row_keys).await?;
             for (((key, value), row_key), row) in entries.iter().zip(row_keys).zip(rows) {

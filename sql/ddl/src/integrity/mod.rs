@@ -158,18 +158,22 @@ impl<'a> TableCheck<'a> {
         let target = self.target;
         let valid = target.indexes.iter().filter(|index| index.descriptor.public);
         let mut indexes = Vec::from_iter(valid.map(|index| (index, IndexDigest::default())));
+
         let mut batches = Batches::new(self.txn, target.table.rows());
         while !self.is_full()
             && let Some(batch) = batches.next().await?
         {
             let (keys, rows) = self.decode(batch);
-            rows.iter().for_each(|row| self.check_row(row));
+            for row in &rows {
+                self.check_row(row);
+            }
             self.check_domains(&rows);
             for (index, digest) in &mut indexes {
                 self.add_expected_entries(index, digest, &keys, &rows);
             }
             self.check_foreign_keys(&rows).await?;
         }
+
         for (index, digest) in indexes {
             if !self.is_full() {
                 self.check_index(index, digest).await?;
@@ -222,6 +226,7 @@ impl<'a> TableCheck<'a> {
             if !catalog.has_domain(oid) {
                 continue;
             }
+
             for row in rows {
                 let value = values::value(&row[at], column_type);
                 match value.and_then(|value| Ok(pg::io::check_domain(oid, &value, &session_snapshot)?)) {
@@ -299,11 +304,13 @@ impl<'a> TableCheck<'a> {
         let target = self.target;
         let name = Some(index.descriptor.name.as_str());
         self.comparison(index).subtract_stored(&mut digest).await?;
+
         if !digest.is_match() {
             self.find_missing_entries(index, &digest).await?;
             // The search for violations of the index's constraint relies on its entries.
             return self.find_dangling_entries(index, &digest).await;
         }
+
         if index.exclusion().is_some() {
             let evaluator = self.evaluator;
             let search = ExclusionSearch { target, index, evaluator: &evaluator };
@@ -330,7 +337,11 @@ impl<'a> TableCheck<'a> {
         let reader = self.reader;
         let child = &self.target.table;
         for key in &child.foreign_keys {
-            let Some(parent) = catalog.by_id(key.parent).filter(|_| key.validated) else { continue };
+            let Some(parent) = catalog.by_id(key.parent) else { continue };
+            if !key.validated {
+                continue;
+            }
+
             for values in orphans(|storage_id| reader.txn(storage_id), catalog, child, parent, key, rows).await? {
                 let detail = orphan(child, parent, key, &values).detail.clone().unwrap_or_default();
                 self.report(FaultKind::ForeignKey, Some(&key.name), detail);

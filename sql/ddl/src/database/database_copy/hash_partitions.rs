@@ -21,6 +21,7 @@ impl DatabaseCopy<'_> {
         else {
             return Ok(false);
         };
+
         let constraint = Expression::check(&partition.constraint, &new)?;
         let types = Vec::from_iter(constraint.columns().map(|at| new.columns[at].column_type.pg_type.below_domains()));
         Ok(constraint.calls_users()
@@ -35,6 +36,7 @@ impl DatabaseCopy<'_> {
                 roots.extend(self.source_catalog.upwards(table.id).last().map(|root| root.id));
             }
         }
+
         let leaves = |root: u32| {
             let mut members = Vec::from_iter(self.source_catalog.with_partitions(root).into_iter().cloned());
             members.retain(|member| member.family.partitioned_by.is_none());
@@ -64,12 +66,13 @@ impl DatabaseCopy<'_> {
     ) -> SqlResult<Vec<Table>> {
         let ranges = Vec::from_iter(partitions.iter().map(|partition| partition.rows()));
         let mut copies = Vec::new();
-        let mut read = 0;
-        let mut written = 0;
+        let mut rows_read = 0;
+        let mut rows_written = 0;
         for partition in partitions {
             let new = Arc::new(self.add_table(partition)?.new);
             let settings = self.owner_settings(partition);
             let target = Target::new(Arc::clone(&new));
+
             let mut writer = None;
             let mut cursor = RecordCursor::new(source.read(ranges.clone()));
             for old in partitions {
@@ -79,16 +82,20 @@ impl DatabaseCopy<'_> {
                     RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
                 let writer = writer.get_or_insert_with(|| copier.writer(Xmin::FROZEN));
                 while let Some(rows) = cursor.next_in(&old.rows()).await? {
-                    read += if old.id == partition.id { rows.len() } else { 0 };
-                    written += copier.copy_rows_within(&target, writer, &rows).await?;
+                    if old.id == partition.id {
+                        rows_read += rows.len();
+                    }
+                    rows_written += copier.copy_rows_within(&target, writer, &rows).await?;
                 }
             }
+
             if let Some(writer) = &mut writer {
                 writer.finish().await?;
             }
             copies.push(new);
         }
-        if read != written {
+
+        if rows_read != rows_written {
             let name = &partitions[0].name;
             let feature = format!("a copy of a database with an incomplete set of hash partitions beside \"{name}\"");
             return Err(SqlError::unsupported(feature));

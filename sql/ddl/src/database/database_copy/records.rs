@@ -50,10 +50,15 @@ impl<'a> RecordCursor<'a> {
             let Some(page) = self.pages.try_next().await? else { return Ok(None) };
             self.page = page.into_iter();
         }
+
         if self.page.as_slice()[0].0 < range.start {
             return Err(SqlError::new(SqlState::DATA_CORRUPTED, "the keys of the copied database are out of order"));
         }
+
         let count = self.page.as_slice().partition_point(|(key, _)| *key < range.end);
-        Ok((count > 0).then(|| self.page.by_ref().take(count).collect()))
+        if count == 0 {
+            return Ok(None);
+        }
+        Ok(Some(self.page.by_ref().take(count).collect()))
     }
 }

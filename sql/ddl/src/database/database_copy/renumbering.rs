@@ -66,7 +66,10 @@ impl ObjectIdMap {
     pub fn object(&self, mut object: ObjectDescriptor) -> ObjectDescriptor {
         self.renumber(object.tables.iter_mut().chain(&mut object.objects).chain(&mut object.rule_of));
         self.renumber(object.extension.iter_mut().chain([&mut object.id]));
-        object.statements.iter_mut().for_each(|text| *text = pg::aliases::renumber(text, |id| self.id(id)));
+        for text in &mut object.statements {
+            *text = pg::aliases::renumber(text, |id| self.id(id));
+        }
+
         if let (ObjectKind::Note, [class, oid, column, _]) = (object.kind, &mut object.others[..]) {
             *oid = self.map_oid_text(oid);
             object.name = format!("{class}_{oid}_{column}");
@@ -87,52 +90,63 @@ impl ObjectIdMap {
         }
         for index in &mut table.expression_indexes {
             index.id = self.id(index.id);
-            index.keys.iter_mut().for_each(|key| self.renumber_column_type(&mut key.column_type));
+            for key in &mut index.keys {
+                self.renumber_column_type(&mut key.column_type);
+            }
         }
+
         self.renumber(table.indexes.iter_mut().map(|index| &mut index.id));
         self.renumber(table.checks.iter_mut().map(|check| &mut check.id));
         self.renumber(table.foreign_keys.iter_mut().flat_map(|key| [&mut key.id, &mut key.parent, &mut key.index]));
-        table.texts_mut().into_iter().for_each(|(_, text)| *text = pg::aliases::renumber(text, |id| self.id(id)));
+        for (_, text) in table.texts_mut() {
+            *text = pg::aliases::renumber(text, |id| self.id(id));
+        }
+
         let family = &mut table.family;
         self.renumber(family.referrers.iter_mut().chain(&mut family.parents).chain(&mut family.children));
         self.renumber(&mut family.detach_pending);
-        for topic in [
+
+        for kind in [
             AnnotationKind::Parameters,
             AnnotationKind::OperatorClasses,
             AnnotationKind::LocalCheck,
             AnnotationKind::IndexColumnNames,
         ] {
             // In another cluster, a new id may equal an old one. So all old entries go first.
-            table.family.remove_annotations(topic, |_| true);
+            table.family.remove_annotations(kind, |_| true);
             for member in old.member_ids().chain([WHOLE]) {
-                table.annotate(topic, self.id(member), old.annotation(topic, member).map(str::to_owned));
+                table.annotate(kind, self.id(member), old.annotation(kind, member).map(str::to_owned));
             }
         }
+
         table.family.renumber_annotations(AnnotationKind::IndexStatistics, |oid| self.oid(oid));
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
         table.annotate(AnnotationKind::Truncation, WHOLE, None);
-        for topic in [
+        for kind in [
             AnnotationKind::FormerIndexChild,
             AnnotationKind::IncompleteIndex,
             AnnotationKind::InheritedIndex,
             AnnotationKind::RuleState,
         ] {
-            table.family.renumber_annotations(topic, |part| self.id(part));
+            table.family.renumber_annotations(kind, |part| self.id(part));
         }
+
         if let Some(mut links) = old.stored_index_links() {
             self.renumber(links.iter_mut().flat_map(|link| [&mut link.own, &mut link.above]));
             table.store_index_links(&links);
         }
+
         table.family.remove_annotations(AnnotationKind::PartitionConstraint, |_| true);
         for (key, id, name) in old.partition_constraints() {
             table.annotate(AnnotationKind::PartitionConstraint, self.id(key), Some(format!("{},{name}", self.id(id))));
         }
+
         for column in &old.columns {
             let collation = old.declared_collation(column).map(|oid| self.oid(oid).to_string());
             table.annotate(AnnotationKind::Collation, column.id, collation);
         }
-        for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster, AnnotationKind::OfType] {
-            table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|oid| self.map_oid_text(oid)));
+        for kind in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster, AnnotationKind::OfType] {
+            table.annotate(kind, WHOLE, old.annotation(kind, WHOLE).map(|oid| self.map_oid_text(oid)));
         }
         table
     }
@@ -151,6 +165,7 @@ impl ObjectIdMap {
         if oids::definer_of_type(from.pg_type.oid()).is_none() && !from.pg_type.is_named() {
             return Source::Column(at);
         }
+
         let renumbering = Arc::clone(self);
         let roles = roles.changed();
         let mapped = move |value: &Datum| match value {
@@ -167,6 +182,7 @@ impl ObjectIdMap {
                     }
                     None => renumbering.oid(oid),
                 };
+
                 pg::embedded_oids::renumber(to.pg_type.oid(), &mut bytes, &new_oid).ok_or_else(|| {
                     SqlError::unsupported(format!("a copy of a database with values of type {}", to.sql_name()))
                 })?;

@@ -59,6 +59,7 @@ impl<'a> RoleMapping<'a> {
             roles.last_oid = oid;
             roles.all.push(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
             crate::access::role::store_roles(pending, roles);
+
             self.oids.insert(original, oid);
             self.created.push(name);
         }
@@ -74,7 +75,9 @@ impl<'a> RoleMapping<'a> {
 
     pub fn protection(&self, mut protection: Protection) -> Protection {
         protection.owner = self.oid(protection.owner);
-        protection.acls_mut().for_each(|acl| self.map_acl(acl));
+        for acl in protection.acls_mut() {
+            self.map_acl(acl);
+        }
         for role in protection.policies.iter_mut().flat_map(|policy| &mut policy.roles) {
             *role = self.oid(*role);
         }
