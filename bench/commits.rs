@@ -76,6 +76,7 @@ async fn run() {
     let argument = |n: usize, default: u64| std::env::args().nth(n).map_or(default, |a| a.parse().expect("a number"));
     let writers = argument(1, 1);
     let seconds = argument(2, 5);
+
     let directory = tempfile::tempdir_in(".").expect("a directory");
     let peer = |store| Peer { id: PeerId(store), store: StoreId(store), role: PeerRole::Voter };
     let region = Region {
@@ -84,6 +85,7 @@ async fn run() {
         epoch: Epoch { conf_ver: 1, version: 1 },
         peers: (1..=3).map(peer).collect(),
     };
+
     let clock = Arc::new(Clock(now()));
     let peers = Arc::new(vec![OnceLock::new(), OnceLock::new(), OnceLock::new()]);
     let mut running = Vec::new();
@@ -92,15 +94,18 @@ async fn run() {
         let engine = Arc::new(RocksEngine::open(&place.join("state"), RocksOptions::default()).expect("a state"));
         let log = Arc::new(FileLog::open(&place.join("log")).expect("a log"));
         bootstrap(&*engine, &*log, StoreId(store), std::slice::from_ref(&region)).expect("the first records");
+
         let config = StoreConfig::new(StoreId(store), store);
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), clock.clone()).expect("a store");
         assert!(peers[store as usize - 1].set(handle.clone()).is_ok());
+
         let failed = Arc::new(|reason| panic!("{reason}"));
         let transport = Arc::new(DirectTransport { peers: peers.clone() });
         let drivers =
             Drivers { engine, log, transport, clock: clock.clone(), free_bytes: Arc::new(|| u64::MAX), failed };
         running.push(RunningStore::start(core, handle, drivers).expect("threads"));
     }
+
     let leader = peers[0].get().expect("store 1").clone();
     leader.watch(RegionId(1)).wait_for(|l| l.serves).await.expect("it runs");
 
@@ -123,10 +128,12 @@ async fn run() {
             times
         })
     });
+
     let mut times = Vec::new();
     for task in tasks.collect::<Vec<_>>() {
         times.extend(task.await.expect("it ends"));
     }
+
     let count = times.len() as u64;
     let (median, p99) = percentiles(times);
     println!("disk alone: fdatasync median {disk_median} µs, p99 {disk_p99} µs");

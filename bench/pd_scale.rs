@@ -68,21 +68,27 @@ impl Model {
             regions: BTreeMap::new(),
             next_id: 10 * (regions + 2),
         };
-        (1..=stores).for_each(|store| model.join(store));
-        for at in 0..regions {
-            let id = at + 2;
-            let turn = at / ZONES;
+
+        for store in 1..=stores {
+            model.join(store);
+        }
+
+        for index in 0..regions {
+            let id = index + 2;
+            let round = index / ZONES;
             let store = |zone: u64| {
                 let count = (stores - zone).div_ceil(ZONES);
-                1 + zone + ZONES * ((turn + at % ZONES * 7 + zone * (turn / count)) % count)
+                1 + zone + ZONES * ((round + index % ZONES * 7 + zone * (round / count)) % count)
             };
+
             let peers = Vec::from_iter((0..ZONES).map(|zone| wire::Peer {
                 id: id * 10 + zone,
                 store_id: store(zone),
                 role: 0,
             }));
-            let leader = Some(peers[(at % ZONES) as usize]);
-            let range = KeyRange::new(key(at), key(at + 1));
+            let leader = Some(peers[(index % ZONES) as usize]);
+
+            let range = KeyRange::new(key(index), key(index + 1));
             let epoch = wire::RegionEpoch { conf_ver: 1, version: 1 };
             let region = Some(wire::Region { id, range: Some((&range).into()), epoch: Some(epoch), peers });
             model.regions.insert(
@@ -90,6 +96,7 @@ impl Model {
                 RegionStatus { region, leader, term: 1, approximate_bytes: 64 << 20, ..Default::default() },
             );
         }
+
         model
     }
 
@@ -127,10 +134,13 @@ impl Model {
             let store = status.leader.map_or(0, |leader| leader.store_id);
             reports.entry(store).or_default().insert(RegionId(*id), self.status(*id));
         }
+
         let observe = || {
             for (store, led) in reports {
                 self.cluster.retain_led(StoreId(store), &led.keys().copied().collect());
-                led.into_values().for_each(|status| _ = self.cluster.observe_region(self.now, status));
+                for status in led.into_values() {
+                    self.cluster.observe_region(self.now, status);
+                }
                 std::hint::black_box(self.cluster.store_statuses(self.now));
             }
         };
@@ -150,6 +160,7 @@ impl Model {
                 [first, first + 50].map(|at| (&KeyRange::new(key(at * run), key((at + 1) * run))).into()),
             ),
         };
+
         let rules = vec![rule(10, 5, "", ""), rule(20, 3, "zone=0,zone=1", "zone=1")];
         let rules = wire::PlacementRules { format: RULES_FORMAT, rules, ..Default::default() };
         self.cluster.set_placement_rules(PlacementRules::try_from(&rules).expect("the rules are valid"));
@@ -164,7 +175,9 @@ impl Model {
                 status.term += 1;
             }
             Some(Step::ChangePeers(step)) => {
-                region.epoch.iter_mut().for_each(|epoch| epoch.conf_ver += 1);
+                if let Some(epoch) = &mut region.epoch {
+                    epoch.conf_ver += 1;
+                }
                 for change in step.changes.into_iter().filter_map(|change| change.kind) {
                     let mut set =
                         |id, role| region.peers.iter_mut().filter(|p| p.id == id).for_each(|p| p.set_role(role));
@@ -178,6 +191,7 @@ impl Model {
             }
             other => panic!("regions neither split nor merge: {other:?}"),
         }
+
         self.cluster.observe_region(self.now, self.status(step.region_id));
     }
 
@@ -190,22 +204,28 @@ impl Model {
                 wire::StoreStatus { store: Some(wire::Store { id, ..Default::default() }), ..Default::default() };
             self.cluster.observe_store(self.now, &status, 0);
         }
+
         let (plans, took) =
             timed(|| planner::plan(&SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now)));
         let count = plans.len();
+
         for mut plan in plans {
             plan.give_ids(self.next_id, 0);
             self.next_id += u64::from(plan.wants_ids(0));
             self.operators.admit(self.now, plan, &self.cluster).expect("the plans of a round agree");
         }
+
         while self.operators.running().len() > 0 {
             let steps =
                 self.live.iter().flat_map(|store| self.operators.steps_for(self.now, StoreId(*store), &self.cluster));
             let steps = Vec::from_iter(steps);
             assert!(!steps.is_empty(), "operators are stuck: {:?}", self.operators.running().next());
-            steps.into_iter().for_each(|step| self.carry_out(step));
+            for step in steps {
+                self.carry_out(step);
+            }
             self.operators.advance(self.now, &self.cluster);
         }
+
         (count, took)
     }
 
@@ -222,19 +242,22 @@ impl Model {
             }
             assert!((phase.rounds.len() as u64) < ROUNDS_MAX, "PD does not come to rest");
         }
+
         for view in self.cluster.views() {
             let placement = violations::placement_of(view, &self.cluster, &self.rules, self.now);
             assert!(placement.violations.is_empty(), "{}: {placement:?}", view.id());
         }
+
         phase.rounds.sort_unstable();
         phase
     }
 
     /// Returns the lowest and the highest replica count of a live store, in the zone where these two differ most.
     fn unevenness(&self) -> (u64, u64) {
-        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let of_zone = |zone: u64| {
-            let counts = || survey.sites().filter(|s| s.live && (s.store.0 - 1) % ZONES == zone).map(|s| s.replicas);
+            let counts =
+                || scheduling_view.sites().filter(|s| s.live && (s.store.0 - 1) % ZONES == zone).map(|s| s.replicas);
             (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
         };
         (0..ZONES).map(of_zone).max_by_key(|(least, most)| most - least).unwrap_or_default()
@@ -249,6 +272,7 @@ fn run(model: &mut Model, mut ended: impl FnMut(&str, &Model, Phase)) {
         let phase = model.settle();
         ended(name, model, phase);
     };
+
     phase("founded", &|_| {});
     phase("at rest", &|_| {});
     phase("a store is lost", &|model| model.kill(1));
@@ -265,11 +289,13 @@ fn main() -> Result<(), String> {
             Err("usage: ./dev bench pd-scale [STORES [REGIONS]], with 9 stores and 100 regions at least".to_owned())
         }
     };
+
     let stores = argument(1, 100, 9)?;
     let regions = argument(2, 100_000, 100)?;
     let mut model = Model::new(stores, regions);
     println!("{stores} stores, {regions} regions");
     println!("first reports of all stores: {:.0?}; later full reports: {:.0?}", model.report_all(), model.report_all());
+
     run(&mut model, |name, model, Phase { operators, rounds }| {
         let median = rounds[rounds.len() / 2];
         let longest = rounds[rounds.len() - 1];

@@ -79,15 +79,18 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
     let has_names = nodes.cluster_version().await? >= needed;
     ensure!(has_names || !storage.is_encrypted(), "an encrypted backup needs cluster version {needed}: upgrade first");
     storage.check_cluster(nodes.cluster_id).await?;
+
     let previous = previous_backup(nodes, storage).await?;
     let borders = file_boundaries(nodes, previous.as_ref()).await?;
     let earlier_files = previous.iter().flat_map(Manifest::all_files);
     let log_end = storage.log_end().await?;
-    let begun =
+
+    let response =
         nodes.call_with_retry(None, async |node| backup_client(node).begin_backup(BeginBackupRequest {}).await).await?;
-    let hold = begun.hold.context("the node has named no snapshot")?;
+    let hold = response.hold.context("the node has named no snapshot")?;
     // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
     ensure!(hold.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
+
     let job = BackupJob {
         nodes,
         storage,
@@ -99,12 +102,14 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         is_cluster_busy: Cell::new(false),
         bytes_written: Cell::new(0),
     };
+
     let full_speed = trigger == Trigger::Command { full_speed: true };
     let outcome = tokio::select! {
-        taken = job.run(begun, &borders) => taken,
+        manifest = job.run(response, &borders) => manifest,
         never = job.renew_gc_hold() => match never {},
         never = job.monitor_sql_load(), if !full_speed => match never {},
     };
+
     // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
     let _ =
         timeout(RENEW_PATIENCE, nodes.call_with_retry(None, async |node| backup_client(node).end_backup(hold).await))
@@ -128,6 +133,7 @@ async fn file_boundaries(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::
     if let Some(previous) = previous {
         return Ok(previous.files.iter().map(|file| file.start.clone().into()).collect());
     }
+
     let mut borders = BTreeSet::<Bytes>::new();
     loop {
         let border_count = borders.len();
@@ -142,9 +148,11 @@ async fn file_boundaries(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::
 }
 
 impl BackupJob<'_> {
-    async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
-        let catalog = self.store_file(&[], begun.catalog.context("the node has sent no catalog")?).await?;
-        let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
+    async fn run(&self, response: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
+        let catalog = self.store_file(&[], response.catalog.context("the node has sent no catalog")?).await?;
+        let pieces =
+            Vec::from_iter(response.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
+
         let progress = match self.trigger {
             Trigger::Command { .. } => progress::bar("backing up", pieces.len(), "ranges"),
             Trigger::Schedule => ProgressBar::hidden(),
@@ -152,6 +160,7 @@ impl BackupJob<'_> {
         let exports = stream::iter(pieces).map(|piece| self.export_range(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
+
         // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
         // never lapsed, so GC cannot have removed rows during the export.
         self.nodes.call_with_retry(None, async |node| backup_client(node).renew_backup(self.hold).await).await?;
@@ -159,16 +168,19 @@ impl BackupJob<'_> {
             let message = "a schedule has deleted the previous backup, whose files this one shares: take it again";
             ensure!(self.storage.ids().await?.contains(&id), message);
         }
+
         let manifest = Manifest {
             format: FORMAT,
             id: self.hold.ts,
             cluster: self.nodes.cluster_id,
-            next_id: begun.next_id,
+            next_id: response.next_id,
             catalog,
             files,
             cluster_version: Some(self.nodes.cluster_version().await?).filter(|version| *version > 1),
             scheduled: self.trigger == Trigger::Schedule,
         };
+
+        // The manifest is written last, so that a listed backup has all its files.
         self.storage.put_manifest(&manifest).await?;
         Ok(manifest)
     }
@@ -177,17 +189,19 @@ impl BackupJob<'_> {
         let mut files = Vec::new();
         while !range.start.is_empty() {
             let leader = self.nodes.leader_of(&range.start).await?;
-            let began = SystemClock.now();
+            let started_at = SystemClock.now();
             let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
             let exported = self
                 .nodes
                 .call_with_retry(leader, async |node| backup_client(node).export(request.clone()).await)
                 .await?;
             let file = exported.file.context("the node has sent no file")?;
-            let work = SystemClock.now().since(began);
+            let work = SystemClock.now().since(started_at);
+
             if file.rows > 0 {
                 files.push(self.store_file(&range.start, file).await?);
             }
+
             if self.is_cluster_busy.get() {
                 SystemClock.sleep(work.min(WORK_MAX) * REST_FACTOR).await;
             }
@@ -198,13 +212,13 @@ impl BackupJob<'_> {
 
     async fn store_file(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
         let mut entry = FileEntry::of(start, &file, None);
-        entry.name = match self.earlier_files.get(&entry.sha256) {
-            Some(name) => name.clone(),
-            None => self.next_file.get().map(|number| {
-                self.next_file.set(Some(number + 1));
-                format::file_path(self.hold.ts, number)
-            }),
-        };
+        if let Some(name) = self.earlier_files.get(&entry.sha256) {
+            entry.name = name.clone();
+        } else if let Some(number) = self.next_file.get() {
+            self.next_file.set(Some(number + 1));
+            entry.name = Some(format::file_path(self.hold.ts, number));
+        }
+
         let written = self.storage.put_file(&entry, file.content).await?;
         self.bytes_written.update(|before| before + written);
         Ok(entry)
@@ -227,21 +241,17 @@ impl BackupJob<'_> {
         let mut before = Vec::new();
         loop {
             let counts = join_all(self.nodes.clients().map(|mut node| async move {
-                Some(
-                    timeout(LOOK_EVERY, node.activity(ActivityRequest {}))
-                        .await
-                        .ok()?
-                        .ok()?
-                        .into_inner()
-                        .sql_statements,
-                )
+                let response = timeout(LOOK_EVERY, node.activity(ActivityRequest {})).await.ok()?.ok()?;
+                Some(response.into_inner().sql_statements)
             }))
             .await;
+
             let is_busy = |(now, before): (&Option<u64>, &Option<u64>)| {
                 now.zip(*before).is_some_and(|(now, before)| now >= before + BUSY_STATEMENTS)
             };
             self.is_cluster_busy.set(counts.iter().zip(&before).any(is_busy));
             before = counts;
+
             SystemClock.sleep(LOOK_EVERY).await;
         }
     }

@@ -51,6 +51,7 @@ async fn send_ranges(
             return Ok(());
         }
     }
+
     send(requests, Step::End(Done {})).await;
     Ok(())
 }
@@ -86,19 +87,19 @@ pub async fn restore_database(
         response.map(|response| response.map(|responses| (requests, responses)))
     });
     let (mut requests, mut responses) = opening.await?;
+
     let names = Names {
         database: database.to_owned(),
         new_name: new_name.to_owned(),
         cluster_version: point.cluster_version(),
     };
     send(&mut requests, Step::Names(names)).await;
+
     loop {
         let response =
             responses.message().await.map_err(|status| restore_error(status, new_name, point.cluster_version()))?;
-        match response
-            .and_then(|response| response.step)
-            .context("the node has ended the restore without an outcome")?
-        {
+        let step = response.and_then(|response| response.step);
+        match step.context("the node has ended the restore without an outcome")? {
             ResponseStep::Wanted(request) => {
                 send_ranges(&mut requests, point, request.ranges.into_iter().map(KeyRange::from).collect()).await?;
             }

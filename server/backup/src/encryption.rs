@@ -74,12 +74,15 @@ fn nonce() -> Nonce {
 /// Returns `content` as it is stored at `path`: encrypted if there is a key, and otherwise unchanged.
 pub(crate) fn seal(key: Option<&EncryptionKey>, path: &str, content: Bytes) -> anyhow::Result<Bytes> {
     let Some(key) = key else { return Ok(content) };
+
     let mut salt = [0; SALT_BYTES];
     SystemRandom::new().fill(&mut salt).map_err(|_| anyhow!("the system gives no random bytes"))?;
+
     let mut file = Vec::with_capacity(content.len() + OVERHEAD_BYTES as usize);
-    [&MAGIC[..], &key.fingerprint()[..], &salt[..], &content[..]]
-        .into_iter()
-        .for_each(|part| file.extend_from_slice(part));
+    for part in [&MAGIC[..], &key.fingerprint()[..], &salt[..], &content[..]] {
+        file.extend_from_slice(part);
+    }
+
     let tag =
         key.derive_file_key(&salt)?.seal_in_place_separate_tag(nonce(), Aad::from(path), &mut file[HEADER_BYTES..]);
     file.extend_from_slice(tag.map_err(|_| anyhow!("{path} cannot be encrypted"))?.as_ref());
@@ -94,12 +97,14 @@ pub(crate) fn open(key: Option<&EncryptionKey>, path: &str, file: Bytes) -> anyh
         (Some(_), false) => return Err(KeyMismatch::Unexpected(path.to_owned()).into()),
         (Some(key), true) => key,
     };
+
     let damaged = || anyhow!("{path} is damaged: it cannot be decrypted");
     let (header, sealed) = file.split_at_checked(HEADER_BYTES).ok_or_else(damaged)?;
     let (id, salt) = header[MAGIC.len()..].split_at(ID_BYTES);
     if id != key.fingerprint().as_slice() {
         return Err(KeyMismatch::Different(path.to_owned()).into());
     }
+
     let mut content = sealed.to_vec();
     let length =
         key.derive_file_key(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
@@ -119,11 +124,13 @@ mod tests {
         let file = seal(Some(&key), "a", content.clone()).unwrap();
         assert_eq!(file.len() as u64, content.len() as u64 + OVERHEAD_BYTES);
         assert_ne!(file, seal(Some(&key), "a", content.clone()).unwrap());
+
         assert_eq!(open(Some(&key), "a", file.clone()).unwrap(), content);
         assert!(open(Some(&key), "b", file.clone()).is_err());
         for (key, file) in [(Some(&other), &file), (None, &file), (Some(&key), &content)] {
             assert!(open(key, "a", file.clone()).unwrap_err().is::<KeyMismatch>());
         }
+
         for at in 0..file.len() {
             let mut changed = file.to_vec();
             changed[at] ^= 1;

@@ -46,12 +46,14 @@ impl OpenSegment<'_> {
         if self.buffer.is_empty() {
             return Ok(());
         }
+
         let buffer = self.buffer.clone();
         let count = self.buffered_changes;
         let file = on_thread(move || format::compress(&buffer, count)).await?;
         let name = format::changes_path(self.since, self.term, self.files.len());
         let entry = FileEntry::of(&[], &file, Some(name));
         self.storage.put(&entry.path(), file.content).await?;
+
         self.files.push(entry);
         self.buffer = Vec::new();
         self.buffered_changes = 0;
@@ -78,9 +80,14 @@ impl<'a> LogWriter<'a> {
         since: Timestamp,
     ) -> anyhow::Result<Self> {
         let source = ChangeLog::open(gateway.config().client.clone(), since).await?;
-        let files = Vec::new();
-        let buffer = Vec::new();
-        let segment = OpenSegment { storage, term: term.number(), since, files, buffer, buffered_changes: 0 };
+        let segment = OpenSegment {
+            storage,
+            term: term.number(),
+            since,
+            files: Vec::new(),
+            buffer: Vec::new(),
+            buffered_changes: 0,
+        };
         Ok(LogWriter { gateway, term, cluster_id: cluster, source, segment })
     }
 
@@ -96,9 +103,11 @@ impl<'a> LogWriter<'a> {
         self.segment.store_buffer().await?;
         let since = self.segment.since;
         let until = self.source.position();
-        let pd = &self.gateway.config().pd;
+
         // The feed does not notice that a dropped table was deleted. This call does, before the manifest is written.
         self.term.keep_changes(since).await?;
+
+        let pd = &self.gateway.config().pd;
         let manifest = SegmentManifest {
             format: FORMAT,
             cluster: self.cluster_id,
@@ -108,8 +117,16 @@ impl<'a> LogWriter<'a> {
             cluster_version: pd.cluster_version().await?.active,
             files: self.segment.files.clone(),
         };
+
+        // The manifest is stored before the state advances. Otherwise a crash in between would leave a gap in the log.
         self.segment.storage.put_segment(&manifest).await?;
-        self.term.update(|state| (state.logged_until, state.log_error) = (until.0, String::new())).await?;
+        self.term
+            .update(|state| {
+                state.logged_until = until.0;
+                state.log_error = String::new();
+            })
+            .await?;
+
         self.segment.since = until;
         self.segment.files = Vec::new();
         Ok(())

@@ -48,15 +48,23 @@ impl ChangeSorter {
                 new.insert((0, Vec::new()))
             }
         };
+
         self.chunk_bytes = self.chunk_bytes - newest.1.len() + change.encoded_len();
         *newest = (change.commit_ts, change.encode_to_vec());
-        if self.chunk_bytes >= self.chunk_bytes_max { self.spill() } else { Ok(()) }
+
+        if self.chunk_bytes >= self.chunk_bytes_max {
+            self.spill()?;
+        }
+        Ok(())
     }
 
     fn spill(&mut self) -> anyhow::Result<()> {
         let mut file = RecordStore::on_disk(&self.space);
-        std::mem::take(&mut self.chunk).into_values().try_for_each(|(_, encoded)| file.push(&encoded))?;
+        for (_, encoded) in std::mem::take(&mut self.chunk).into_values() {
+            file.push(&encoded)?;
+        }
         self.chunk_bytes = 0;
+
         for level in &mut self.levels {
             level.push(file);
             if level.len() < FAN_IN {
@@ -80,20 +88,22 @@ fn merge(space: &SpillSpace, mut files: Vec<RecordStore>) -> anyhow::Result<Reco
     if files.len() == 1 {
         return Ok(files.remove(0));
     }
+
     let head = |files: &mut [RecordStore], file: usize, index: usize| {
         let change = change_at(&mut files[file], index)?;
         anyhow::Ok(change.map(|change| (Reverse(change.key), change.commit_ts, file, index)))
     };
     let mut heads = BinaryHeap::new();
-    let mut merged = RecordStore::on_disk(space);
-    let mut last = None;
     for file in 0..files.len() {
         heads.extend(head(&mut files, file, 0)?);
     }
+
+    let mut merged = RecordStore::on_disk(space);
+    let mut last_key = None;
     while let Some((Reverse(key), _, file, index)) = heads.pop() {
-        if last.as_ref() != Some(&key) {
+        if last_key.as_ref() != Some(&key) {
             merged.push(files[file].get(index)?.unwrap_or_default())?;
-            last = Some(key);
+            last_key = Some(key);
         }
         heads.extend(head(&mut files, file, index + 1)?);
     }
@@ -129,6 +139,7 @@ impl NetChanges {
     ) -> anyhow::Result<Option<Bytes>> {
         let mut rows = base.rows().take_while(|(key, _)| range.contains(key)).peekable();
         let mut index = self.lower_bound(&range.start)?;
+
         loop {
             let change = change_at(&mut self.0, index)?.filter(|change| range.contains(&change.key));
             let is_before = |key: &[u8]| change.as_ref().is_none_or(|change| *key < change.key[..]);
@@ -137,6 +148,7 @@ impl NetChanges {
                     return Ok(Some(Bytes::copy_from_slice(key)));
                 }
             }
+
             let Some(LoggedChange { key, value, .. }) = change else { return Ok(None) };
             rows.next_if(|(replaced, _)| **replaced == key[..]);
             if value.is_some_and(|value| !accept(&key, &value)) {

@@ -59,6 +59,7 @@ impl Nodes {
             .filter_map(|status| status.store.as_ref())
             .filter(|store| store.state() != StoreState::Removed);
         let addresses = [(0, endpoint)].into_iter().chain(stores.map(|store| (store.id, store.address.as_str())));
+
         let node = |(store, address): (u64, &str)| {
             Ok(Node {
                 store_id: store,
@@ -118,20 +119,22 @@ impl Nodes {
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no answer"),
             };
-            if [
-                Code::FailedPrecondition,
-                Code::InvalidArgument,
-                Code::PermissionDenied,
-                Code::Unimplemented,
-                Code::OutOfRange,
-            ]
-            .contains(&status.code())
-            {
+
+            let is_permanent = matches!(
+                status.code(),
+                Code::FailedPrecondition
+                    | Code::InvalidArgument
+                    | Code::PermissionDenied
+                    | Code::Unimplemented
+                    | Code::OutOfRange
+            );
+            if is_permanent {
                 bail!("{}", status.message());
             }
             if SystemClock.now() >= deadline {
                 bail!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
             }
+
             node.consecutive_failures.fetch_add(1, Ordering::Relaxed);
             SystemClock.sleep(PAUSE).await;
         }

@@ -34,16 +34,16 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
         })
     };
     let catalog = request(point.catalog().clone()).await?;
+
     for borders in [&[][..]].into_iter().chain(split_keys(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
         let request = BeginRestoreRequest { ts, next_id: point.next_id(), borders: borders.to_vec() };
-        if nodes
-            .call_with_retry(None, async |node| backup_client(node).begin_restore(request.clone()).await)
-            .await?
-            .finished
-        {
+        let response =
+            nodes.call_with_retry(None, async |node| backup_client(node).begin_restore(request.clone()).await).await?;
+        if response.finished {
             return Ok(false);
         }
     }
+
     let progress = progress::spinner("restoring");
     let load = async |run: SortedRun| {
         let leader = nodes.leader_of(run.first_key().unwrap_or_default()).await?;
@@ -54,9 +54,12 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
         progress.set_message(format!("{} MiB", progress.position() >> 20));
         anyhow::Ok(())
     };
+
     // A node accepts a run only if it lies within one of the data ranges.
     let runs = stream::iter(crate::cluster::data_ranges()).flat_map(|range| point.runs(vec![range]));
     runs.map_ok(load).try_buffer_unordered(WORKERS).try_collect::<()>().await?;
+
+    // The catalog comes last, so that no table is visible before all its rows are loaded.
     nodes.call_with_retry(None, async |node| backup_client(node).restore_catalog(catalog.clone()).await).await?;
     Ok(true)
 }

@@ -57,6 +57,7 @@ fn describe_restorable_times(backups: &[Timestamp], segments: &[Span]) -> String
     for backup in backups {
         windows.entry(timeline::latest_restorable_ts(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
     }
+
     let text = |(until, from): (Timestamp, Timestamp)| {
         if until == from {
             format!("the backup of {}", time_text(from))
@@ -78,6 +79,7 @@ impl RestorePlan {
         let segments = storage.list_segments().await?;
         let latest = segments.iter().map(|segment| segment.until).fold(newest, Timestamp::max);
         let ts = ts.or(id.map(Timestamp)).unwrap_or(latest);
+
         let refusal = |reason: String| {
             anyhow!(
                 "{} cannot be restored: {reason}\n{}",
@@ -85,12 +87,14 @@ impl RestorePlan {
                 describe_restorable_times(&backups, &segments)
             )
         };
+
         let id = id.or(backups.iter().rfind(|backup| **backup <= ts).map(|backup| backup.0));
         let manifest = storage.manifest(id.ok_or_else(|| refusal("the oldest backup is younger".to_owned()))?).await?;
         let since = Timestamp(manifest.id);
         if since > ts {
             return Err(refusal(format!("backup {} is younger", manifest.id)));
         }
+
         let chosen =
             timeline::covering_segments(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
                 CoverageError::End(end) => refusal(format!("no change log follows {}", time_text(end))),
@@ -116,7 +120,8 @@ impl RestorePlan {
         mut sink: impl FnMut(LoggedChange) -> anyhow::Result<()>,
     ) -> anyhow::Result<ClusterRequirements> {
         let Manifest { id, cluster, next_id, cluster_version, .. } = self.manifest;
-        let mut needs = ClusterRequirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
+        let mut requirements = ClusterRequirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
+
         let mut faults = Vec::new();
         let mut log_files = Vec::new();
         let mut segments =
@@ -125,13 +130,14 @@ impl RestorePlan {
             match segment {
                 Ok(segment) if segment.cluster != cluster => bail!("backup {id} and the log are of different clusters"),
                 Ok(segment) => {
-                    needs.next_id = needs.next_id.max(segment.next_id);
-                    needs.cluster_version = needs.cluster_version.max(segment.cluster_version);
+                    requirements.next_id = requirements.next_id.max(segment.next_id);
+                    requirements.cluster_version = requirements.cluster_version.max(segment.cluster_version);
                     log_files.extend(segment.files);
                 }
                 Err(fault) => faults.push(fault),
             }
         }
+
         let progress = progress::bar("verifying", self.manifest.all_files().count() + log_files.len(), "files");
         let mut runs =
             stream::iter(self.manifest.all_files()).map(|entry| read_rows(storage, entry)).buffered(FILES_AT_ONCE);
@@ -139,6 +145,7 @@ impl RestorePlan {
             faults.extend(run.err());
             progress.inc(1);
         }
+
         let mut pages = stream::iter(&log_files).map(|entry| read_changes(storage, entry)).buffered(FILES_AT_ONCE);
         while let Some(page) = pages.next().await {
             let is_wanted = |change: &LoggedChange| id < change.commit_ts && change.commit_ts <= self.ts.0;
@@ -148,6 +155,7 @@ impl RestorePlan {
             }
             progress.inc(1);
         }
+
         let faults = Vec::from_iter(faults.iter().map(|fault| format!("{fault:#}")));
         ensure!(
             faults.is_empty(),
@@ -155,7 +163,7 @@ impl RestorePlan {
             time_text(self.ts),
             faults.join("\n")
         );
-        Ok(needs)
+        Ok(requirements)
     }
 }
 
@@ -189,8 +197,9 @@ impl<'a> RestorePoint<'a> {
     /// Checks all files of `plan` like [`RestorePlan::verify`], and sorts its changes into temporary files.
     pub async fn open(storage: &'a Storage, plan: &'a RestorePlan) -> anyhow::Result<Self> {
         let mut sorter = ChangeSorter::new(SpillSpace::new(SORT_BYTES, None), SORT_BYTES);
-        let needs = plan.read_all(storage, |change| sorter.push(&change)).await?;
+        let requirements = plan.read_all(storage, |change| sorter.push(&change)).await?;
         let mut changes = sorter.finish()?;
+
         let mut base = read_rows(storage, &plan.manifest.catalog).await?;
         let mut records = SortedRunBuilder::default();
         for range in catalog_ranges() {
@@ -200,16 +209,10 @@ impl<'a> RestorePoint<'a> {
                 true
             })?;
         }
+
         let catalog = permanent_catalog(records.sort()?.rows())?;
-        let live = LiveKeys::of(&catalog)?;
-        Ok(RestorePoint {
-            storage,
-            plan,
-            requirements: needs,
-            catalog,
-            live_keys: live,
-            changes: RefCell::new(changes),
-        })
+        let live_keys = LiveKeys::of(&catalog)?;
+        Ok(RestorePoint { storage, plan, requirements, catalog, live_keys, changes: RefCell::new(changes) })
     }
 
     /// Returns the files that the state is computed from, and its time.
@@ -237,6 +240,7 @@ impl<'a> RestorePoint<'a> {
         let files = self.plan.manifest.files.iter().map(|file| Bytes::copy_from_slice(&file.start));
         let borders = BTreeSet::from_iter(catalog_ranges().flat_map(|range| [range.start, range.end]).chain(files));
         let pieces = ranges.into_iter().flat_map(|range| range.cut_at(&borders)).collect();
+
         let reader =
             RunReader { point: self, remaining_ranges: pieces, file_index: None, remaining_rows: SortedRun::default() };
         stream::try_unfold(reader, |mut reader| async move {
@@ -274,27 +278,37 @@ impl RunReader<'_> {
             && let Some(piece) = self.remaining_ranges.pop_front()
         {
             if catalog.iter().any(|range| range.contains(&piece.start)) {
-                let records = point.catalog.rows().filter(|(key, _)| piece.contains(key));
-                records.for_each(|(key, value)| run.push(key, value));
+                for (key, value) in point.catalog.rows().filter(|(key, _)| piece.contains(key)) {
+                    run.push(key, value);
+                }
                 continue;
             }
+
             let files = &point.plan.manifest.files;
             let file = files.partition_point(|file| file.start[..] <= piece.start[..]).checked_sub(1);
-            if let Some(index) = file.filter(|_| file != self.file_index) {
-                (self.file_index, self.remaining_rows) = (file, read_rows(point.storage, &files[index]).await?);
+            if let Some(index) = file
+                && file != self.file_index
+            {
+                self.remaining_rows = read_rows(point.storage, &files[index]).await?;
+                self.file_index = file;
             }
             skip_to(&mut self.remaining_rows, &piece.start);
-            let refused = point.changes.borrow_mut().apply(&self.remaining_rows, &piece, |key, value| {
+
+            let resume_key = point.changes.borrow_mut().apply(&self.remaining_rows, &piece, |key, value| {
                 let has_room = run.bytes() < RUN_BYTES;
                 if has_room && point.live_keys.contains(key) {
                     run.push(key, value);
                 }
                 has_room
             })?;
-            if let Some(start) = refused {
+            if let Some(start) = resume_key {
                 self.remaining_ranges.push_front(KeyRange::new(start, piece.end));
             }
         }
-        Ok(if run.is_empty() { None } else { Some(run.sort()?) })
+
+        if run.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(run.sort()?))
     }
 }

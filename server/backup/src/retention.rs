@@ -23,12 +23,14 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
             scheduled.push(Timestamp(*id));
         }
     }
+
     let Some(oldest) = timeline::oldest_needed_backup(&scheduled, horizon) else { return Ok(()) };
     let (expired, retained): (Vec<u64>, Vec<u64>) =
         ids.into_iter().partition(|id| *id < oldest.0 && scheduled.binary_search(&Timestamp(*id)).is_ok());
-    let mut used = BTreeSet::new();
+
+    let mut used_paths = BTreeSet::new();
     for id in retained {
-        used.extend(storage.manifest(id).await?.all_files().map(|file| file.path()));
+        used_paths.extend(storage.manifest(id).await?.all_files().map(|file| file.path()));
     }
 
     // Manifests go before their files, so that whatever is listed can be restored.
@@ -40,7 +42,9 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
     let log_start = kept_log.first().map_or(Timestamp::ZERO, |segment| segment.since.min(oldest));
     for (folder, start) in [(format::FILES, oldest), (format::CHANGES, log_start)] {
         let mut paths = storage.list_paths(folder).await?;
-        paths.retain(|path| format::file_timestamp(path).is_some_and(|origin| origin < start) && !used.contains(path));
+        paths.retain(|path| {
+            format::file_timestamp(path).is_some_and(|origin| origin < start) && !used_paths.contains(path)
+        });
         storage.delete(paths).await?;
     }
     Ok(())

@@ -114,6 +114,7 @@ impl Scheduler {
             if version == version_without_schedule {
                 continue;
             }
+
             match crate::cluster::claim_backup_schedule(&gateway).await {
                 Ok(ScheduleClaim::NoSchedule) => version_without_schedule = version,
                 Ok(ScheduleClaim::OwnedElsewhere) => {}
@@ -133,16 +134,23 @@ impl Scheduler {
             },
             () = wait_until_superseded(term) => return,
         };
+
         if is_log_gap_error(&error) {
             tracing::error!(%error, "the change log has a gap: its next changes are gone");
             // If this fails, the next term meets the same error.
             let _ = term.record_gap().await;
             return;
         }
+
         let message = self.format_error(&error);
         tracing::warn!(error = message, "this node gives the backup schedule up");
         // If this fails, the node claims the schedule again or loses its lease.
-        let _ = term.update(|state| (state.owner, state.log_error) = (0, message.clone())).await;
+        let _ = term
+            .update(|state| {
+                state.owner = 0;
+                state.log_error.clone_from(&message);
+            })
+            .await;
         SystemClock.sleep(RESIGN_PAUSE).await;
     }
 
@@ -154,6 +162,7 @@ impl Scheduler {
         let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
         let cluster = self.discover_nodes(&channels).await?.cluster_id;
         let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
+
         let since = match term.log_position().await? {
             Some(position) => position,
             None => {
@@ -161,6 +170,7 @@ impl Scheduler {
                 term.begin_log(last_backup.max(storage.log_end().await?)).await?
             }
         };
+
         let log = LogWriter::open(gateway, term, &storage, cluster, since).await?;
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
@@ -190,6 +200,7 @@ impl Scheduler {
                     if is_of_location && std::mem::replace(&mut location_has_failed, true) {
                         return error.context(format!("the change log cannot be written to {storage}"));
                     }
+
                     let message = self.format_error(&error);
                     tracing::warn!(error = message, "the change log does not advance");
                     let _ = term.update(|state| state.log_error.clone_from(&message)).await;
@@ -221,10 +232,12 @@ impl Scheduler {
         let schedule = term.schedule();
         let (_, now) = term.state().await?;
         let horizon = Timestamp::new(now.physical_ms().saturating_sub(schedule.retention_ms), 0);
+
         // A failed deletion is reported, but must not keep the cluster from taking backups.
         let pruned = retention::prune(storage, horizon).await.context("old backups cannot be deleted");
         let error = pruned.err().map(|error| self.format_error(&error)).unwrap_or_default();
         record_restore_window(term, storage).await?;
+
         let is_due = async || {
             let (state, now) = term.state().await?;
             let due_ms = Timestamp(state.last_backup).physical_ms().saturating_add(schedule.backup_interval_ms);
@@ -233,12 +246,19 @@ impl Scheduler {
         if !error.is_empty() || !is_due().await? {
             term.update(|state| state.backup_error.clone_from(&error)).await?;
         }
+
         while !is_due().await? {
             SystemClock.sleep(POLL_INTERVAL).await;
         }
+
         let (manifest, written) = take(&self.discover_nodes(channels).await?, storage, Trigger::Schedule).await?;
         tracing::info!(backup = manifest.id, written, "a scheduled backup has finished");
-        Ok(term.update(|state| (state.last_backup, state.backup_error) = (manifest.id, String::new())).await?)
+        term.update(|state| {
+            state.last_backup = manifest.id;
+            state.backup_error = String::new();
+        })
+        .await?;
+        Ok(())
     }
 }
 

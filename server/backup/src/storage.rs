@@ -51,6 +51,7 @@ impl Storage {
             key,
             needs_reservation: false,
         };
+
         if !place.contains("://") {
             if create {
                 // Restrict access, because a backup holds all rows and all password verifiers.
@@ -60,10 +61,12 @@ impl Storage {
                     .create(place)
                     .with_context(|| format!("{place} cannot be made"))?;
             }
+
             let directory = fs::canonicalize(place).with_context(|| format!("{place} cannot be opened"))?;
             let store = Box::new(LocalFileSystem::new_with_prefix(&directory).map_err(flatten_error)?);
             return Ok(storage(store, Some(directory)));
         }
+
         let (bucket, prefix) = interchange::open_bucket(place).map_err(|error| anyhow!("{}", error.message))?;
         let store = Box::new(PrefixStore::new(bucket, prefix));
         Ok(storage(store, None))

@@ -47,13 +47,15 @@ pub(crate) fn covering_segments(segments: &[Span], span: Span) -> Result<Vec<Spa
     let mut reached = span.since;
     let mut rest = segments.iter().copied().peekable();
     while reached < span.until {
-        let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
-        let Some(longest) = begun.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until) else {
+        let candidates = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
+        let Some(longest) = candidates.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until)
+        else {
             return Err(match rest.peek() {
                 Some(next) => CoverageError::Gap(Span { since: reached, until: next.since }),
                 None => CoverageError::End(reached),
             });
         };
+
         reached = longest.until;
         chosen.push(longest);
     }

@@ -162,6 +162,7 @@ impl ScheduleOptions {
             text.ok().with_context(|| format!("{} is not UTF-8", path.display()))
         };
         let ms = |duration: Duration| u64::try_from(duration.as_millis());
+
         Ok(BackupSchedule {
             location: if self.to.contains("://") { self.to.clone() } else { absolute(Path::new(&self.to))? },
             key_file: key_file.map(absolute).transpose()?.unwrap_or_default(),
@@ -216,6 +217,7 @@ fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
     let status = BackupStatus::of(state);
     let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
     let [from, to] = window_bounds(status.restorable);
+
     let fields = [
         ("place", json!(schedule.location)),
         ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
@@ -279,16 +281,20 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
     let nodes = discover_nodes(&options.remote).await?;
     let point = RestorePoint::open(&storage, &plan).await?;
+
     let needed = point.cluster_version();
     let active = nodes.cluster_version().await?;
     ensure!(
         needed <= active,
         "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
     );
+
     let outcome = match options.database.zip(options.new_name) {
         Some((database, new_name)) => {
             let restored = backup::database::restore_database(&nodes, &point, &database, &new_name).await?;
-            restored.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            for warning in &restored.warnings {
+                eprintln!("warning: {warning}");
+            }
             "restored"
         }
         None if backup::restore(&nodes, &point).await? => "restored",

@@ -38,6 +38,7 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
         if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
+
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     let lines = match options.log_format {
         LogFormat::Text => lines.boxed(),
@@ -47,6 +48,6 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     if let Some(endpoint) = &options.otlp_endpoint {
         layers.push(telemetry::layer(endpoint)?.boxed());
     }
-    let started = tracing_subscriber::registry().with(layers).try_init();
-    started.context("logging is already started")
+
+    tracing_subscriber::registry().with(layers).try_init().context("logging is already started")
 }

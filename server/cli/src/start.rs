@@ -49,12 +49,14 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
 }
 
 async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
-    let mut ending = ShutdownSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
+
     // A SQL connection takes two descriptors. The other nodes need some hundred, and the store's files a quarter of all.
     let needed = (2 * settings.max_connections as u64 + 500) / 3 * 4;
     if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
         tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
     }
+
     let server = Server::open(settings).await?;
     let serve = async {
         server.start().await?;
@@ -63,22 +65,26 @@ async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
     };
     let reason = tokio::select! {
         failure = serve => return failure,
-        () = ending.asked() => None,
+        () = signals.asked() => None,
         reason = server.node.must_end() => Some(reason),
         (restart, may_drain) = server.storage.restart_needed() => {
             if may_drain {
                 server.drain().await;
             }
             // A node that was told to stop meanwhile must not come back. Its next start finds the damage again.
-            if ending.asked().now_or_never().is_some() {
+            if signals.asked().now_or_never().is_some() {
                 return Ok(());
             }
             restart.execute(&server.settings.data_dir)
         }
     };
+
     // Drain whether a signal or the node itself caused the shutdown, so that SQL clients learn why their sessions end.
     server.drain().await;
-    reason.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
+    match reason {
+        Some(reason) => Err(anyhow::anyhow!(reason)),
+        None => Ok(()),
+    }
 }
 
 /// Prints the node's addresses, and how to log in.

@@ -56,18 +56,20 @@ pub struct Activity {
 /// Returns all problems of the cluster, the most urgent first. If the SQL views could not be read, `activity` holds the
 /// error, which is reported as a problem too.
 pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activity, String>) -> Vec<Finding> {
-    let mut all: Vec<_> = snapshot.stores.iter().flat_map(|store| store_findings(store, history)).collect();
+    let mut findings: Vec<_> = snapshot.stores.iter().flat_map(|store| store_findings(store, history)).collect();
     let activity = activity.unwrap_or_else(|reason| {
         let text = format!("Sessions and jobs cannot be read: {reason}");
-        all.push(Finding { severity: Severity::Warning, text, page: "sessions" });
+        findings.push(Finding { severity: Severity::Warning, text, page: "sessions" });
         Activity::default()
     });
-    let lost: Vec<u64> = snapshot.stores.iter().filter(|s| s.is_unreachable()).map(|store| store.id).collect();
-    let missing = |region: &RegionView| region.voters.iter().filter(|store| lost.contains(store)).count();
+
+    let lost_stores: Vec<u64> = snapshot.stores.iter().filter(|s| s.is_unreachable()).map(|store| store.id).collect();
+    let missing = |region: &RegionView| region.voters.iter().filter(|store| lost_stores.contains(store)).count();
     let has_quorum = |region: &RegionView| 2 * missing(region) < region.voters.len();
     let regions = |test: &dyn Fn(&RegionView) -> bool| snapshot.regions.iter().filter(|region| test(region)).count();
-    let leaderless = regions(&|r| has_quorum(r) && (r.leader == 0 || lost.contains(&r.leader)));
+    let leaderless = regions(&|r| has_quorum(r) && (r.leader == 0 || lost_stores.contains(&r.leader)));
     let misplaced = regions(&|r| missing(r) == 0 && !r.violations.is_empty());
+
     let blocked = format!("blocked for over {LOCK_WAIT_SECONDS} s");
     let old = format!("open for over {TRANSACTION_MINUTES} minutes");
     for (severity, count, noun, condition, page) in [
@@ -80,10 +82,13 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
         (Severity::Warning, activity.failing_jobs, "job", "retrying after an error", "jobs"),
     ] {
         let verb = if count == 1 { " is" } else { "s are" };
-        all.extend((count > 0).then(|| Finding { severity, text: format!("{count} {noun}{verb} {condition}"), page }));
+        if count > 0 {
+            findings.push(Finding { severity, text: format!("{count} {noun}{verb} {condition}"), page });
+        }
     }
-    all.sort_by_key(|finding| finding.severity);
-    all
+
+    findings.sort_by_key(|finding| finding.severity);
+    findings
 }
 
 fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
@@ -92,11 +97,13 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
     if store.is_unreachable() {
         return vec![finding(Severity::Critical, &format!("is {}", store.state), "stores")];
     }
+
     let is_full = store.state == "full";
     let is_nearly_full = store.available_bytes < store.capacity_bytes / 100 * DISK_FREE_PERCENT_MIN;
     let memory = history.latest(store.id);
     let lacks_memory =
         memory.is_some_and(|last| last.resident_bytes > last.memory_limit_bytes / 100 * MEMORY_PERCENT_MIN);
+
     let conditions = [
         (is_full, Severity::Critical, "has a full disk", "stores"),
         (store.state == "damaged", Severity::Critical, "has a damaged file", "stores"),
@@ -105,6 +112,7 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
         (store.state == "draining", Severity::Warning, "is draining", "stores"),
         (lacks_memory, Severity::Warning, "is near its memory limit", "metrics"),
     ];
+
     let holding = conditions.into_iter().filter(|(holds, ..)| *holds);
     let failed_links = store.relayed_stores.iter().map(|peer| {
         finding(
@@ -137,6 +145,7 @@ mod tests {
     fn lost_stores_are_reported_with_their_effect_on_regions() {
         let mut snapshot = test_snapshot(0, &[1, 2, 2]);
         assert!(texts(&snapshot, Activity::default()).is_empty());
+
         snapshot.stores[0].state = "disconnected".into();
         assert_eq!(
             texts(&snapshot, Activity { blocked: 1, ..Activity::default() }),
@@ -147,6 +156,7 @@ mod tests {
                 "1 statement is blocked for over 5 s"
             ]
         );
+
         snapshot.stores[1].state = "down".into();
         assert_eq!(texts(&snapshot, Activity::default())[2..], ["3 regions are without a quorum"]);
     }

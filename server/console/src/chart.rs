@@ -66,6 +66,7 @@ impl Axis {
                 return (Axis::Logarithmic, Axis::Logarithmic.position(min).floor().min(top - 2.0)..top);
             }
         };
+
         let (divisor, suffix) = *scales.iter().rfind(|(divisor, _)| max >= *divisor).unwrap_or(&scales[0]);
         (Axis::Linear { divisor, suffix }, 0.0..(max / divisor * 1.15).max(1.0))
     }
@@ -138,6 +139,7 @@ pub fn chart(name: &str, history: &History, window: Window) -> Option<Chart> {
         "disk_space" => ("Free disk space", Unit::Bytes, each(|s| s.disk_available_bytes as f64)),
         _ => return None,
     };
+
     let colors = series.iter().enumerate().map(|(at, line)| format!("#{:06x}", color(at, line))).collect();
     Some(Chart { title, unit, series, colors, svg: String::new(), plot: (0, 0) })
 }
@@ -171,12 +173,14 @@ impl Chart {
         let values = || self.series.iter().flat_map(|line| line.values.iter().flatten().copied());
         let (axis, range) = Axis::new(self.unit, values().fold(f64::MAX, f64::min), values().fold(0.0, f64::max));
         let minutes = |point: usize| (point as f64 + 1.0 - window.points as f64) * window.step_ms as f64 / 60_000.0;
+
         let mut chart = ChartBuilder::on(area)
             .margin_top(8)
             .margin_right(MARGINS.1)
             .y_label_area_size(MARGINS.0)
             .x_label_area_size(22)
             .build_cartesian_2d(minutes(0)..0.0, range.clone())?;
+
         chart
             .configure_mesh()
             .disable_x_mesh()
@@ -191,6 +195,7 @@ impl Chart {
             })
             .y_label_formatter(&|y| axis.label(*y))
             .draw()?;
+
         for (position, line) in self.series.iter().enumerate() {
             let color = rgb(color(position, line));
             let points =

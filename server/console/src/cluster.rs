@@ -142,6 +142,7 @@ impl TableNames {
     fn label(&self, range: &KeyRange) -> String {
         let names = Vec::from_iter(self.within(range));
         let has_system = range.start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE);
+
         let tables = match names.len() {
             0 if range.start.is_empty() => return "PD".to_owned(),
             0 if has_system => return "system".to_owned(),
@@ -185,6 +186,7 @@ impl Snapshot {
                 labels.push(Arc::from(label.as_str()));
                 labels.len() - 1
             });
+
             let stores = |learners: bool| {
                 let peers = region.peers.iter().filter(|peer| (peer.role() == PeerRole::Learner) == learners);
                 peers.map(|peer| peer.store_id).collect()
@@ -203,9 +205,11 @@ impl Snapshot {
             })
         };
         let regions: Vec<_> = regions.into_iter().filter_map(view).collect();
+
         let mut stores: Vec<_> = status.stores.iter().filter_map(StoreView::new).collect();
         stores.sort_by_key(|store| store.id);
         count_replicas(&mut stores, &regions);
+
         let pd_store = status.pd_leader.map_or(0, |leader| leader.store_id);
         Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
     }

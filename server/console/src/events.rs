@@ -78,6 +78,7 @@ impl EventLog {
         if before.is_empty() {
             return;
         }
+
         for store in snapshot.stores.iter().filter(|store| before.get(&store.id) != Some(&store.state)) {
             self.push(snapshot, "store", format!("Store {} is {}", store.id, store.state));
         }
@@ -94,6 +95,7 @@ impl EventLog {
             operator.state() == OperatorState::Running || operator.age_ms.saturating_sub(operator.ran_ms) <= since_ms
         };
         let planned: BTreeSet<u64> = operators.iter().filter(is_recent).map(|operator| operator.region_id).collect();
+
         let before = std::mem::take(&mut self.leaders);
         let mut moves = BTreeMap::<(u64, u64), usize>::new();
         for region in &snapshot.regions {
@@ -104,6 +106,7 @@ impl EventLog {
                 *moves.entry((old, new)).or_default() += 1;
             }
         }
+
         for ((from, to), count) in moves {
             let leaders = if count == 1 { "leader" } else { "leaders" };
             self.push(snapshot, "election", format!("{count} {leaders} moved from store {from} to store {to}"));
@@ -113,9 +116,13 @@ impl EventLog {
     fn record_operators(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
         let listed: BTreeSet<_> = operators.iter().map(|operator| (snapshot.pd_term, operator.id)).collect();
         self.events.retain(|event| event.operator.is_none_or(|key| !listed.contains(&key)));
+
         // A region change (operator) that was running, and that PD no longer lists, has ended with an unknown result.
         // Clear its state.
-        self.events.iter_mut().filter(|event| event.state == "running").for_each(|event| event.state.clear());
+        for event in self.events.iter_mut().filter(|event| event.state == "running") {
+            event.state.clear();
+        }
+
         self.events.extend(operators.iter().map(|operator| Event {
             at_ms: snapshot.at_ms.saturating_sub(operator.age_ms.saturating_sub(operator.ran_ms)),
             kind: operator.rule.clone(),
@@ -142,6 +149,7 @@ mod tests {
         let mut after = Snapshot { pd_store: 3, ..test_snapshot(3, &[3, 3, 2]) };
         after.stores[0].state = "disconnected".into();
         log.record(&after, &[]);
+
         assert_eq!(
             Vec::from_iter(log.events().iter().map(|event| event.text.as_str())),
             ["2 leaders moved from store 1 to store 3", "Store 1 is disconnected", "PD moved from store 1 to store 3"]

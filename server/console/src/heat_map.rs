@@ -89,9 +89,11 @@ impl HeatMap {
         if self.0.back().is_some_and(|(at_ms, _)| at_ms / COLUMN_MS == now_ms / COLUMN_MS) {
             return;
         }
+
         if self.0.len() == COLUMNS_MAX {
             self.0.pop_front();
         }
+
         let bucket = |group: &[RegionView]| Bucket {
             start: start_of(group).to_vec(),
             reads: group.iter().map(|region| region.reads).fold(0, u64::saturating_add),
@@ -118,6 +120,7 @@ fn project_to_column(at_ms: u64, buckets: &[Bucket], starts: &[&[u8]]) -> Column
         let end =
             buckets.get(at + 1).map_or(starts.len(), |next| starts.partition_point(|start| **start < *next.start));
         let rows = first..end.max(first + 1).min(starts.len());
+
         let parts = rows.len() as u64;
         for row in rows {
             column.reads[row] = column.reads[row].saturating_add(bucket.reads.div_ceil(parts));
@@ -142,8 +145,10 @@ mod tests {
         merged.regions[1].reads = 1;
         split.regions[0].reads = 8;
         split.regions[1].reads = 4;
+
         map.record(&merged);
         map.record(&split);
+
         let reads = |snapshot| Vec::from_iter(map.grid(snapshot).columns.into_iter().map(|column| column.reads));
         assert_eq!(reads(&split), [[5, 5, 1], [8, 4, 0]]);
         assert_eq!(reads(&merged), [[10, 1], [12, 0]]);

@@ -31,6 +31,7 @@ fn latency_bound(bucket: usize) -> f64 {
 fn latency_quantile(samples: &[&Sample], quantile: f64) -> Option<f64> {
     let count = |bucket| samples.iter().filter_map(|s| s.latency_counts.get(bucket)).map(|n| f64::from(*n)).sum();
     let counts: Vec<f64> = (0..=LATENCY_BOUNDS).map(count).collect();
+
     let mut rank = counts.iter().sum::<f64>() * quantile;
     for (bucket, count) in counts.into_iter().enumerate().filter(|(_, count)| *count > 0.0) {
         if rank <= count {

@@ -55,15 +55,19 @@ impl<T> Logins<T> {
     /// Adds a login of `role`.
     pub fn insert(&mut self, secrets: Secrets<'_>, role: &str, login: T, now: Duration) {
         self.0.retain(|_, entry| entry.is_valid(now));
+
         if self.0.len() >= LOGINS_MAX {
             let mut counts = HashMap::<&str, usize>::new();
-            self.0.values().for_each(|entry| *counts.entry(&entry.role).or_default() += 1);
+            for entry in self.0.values() {
+                *counts.entry(&entry.role).or_default() += 1;
+            }
             let victim =
                 self.0.iter().max_by_key(|(_, e)| (counts[e.role.as_str()], now.saturating_sub(e.last_used_at)));
             if let Some(key) = victim.map(|(key, _)| *key) {
                 self.0.remove(&key);
             }
         }
+
         self.0
             .insert(secrets.lookup_hash(), Entry { role: role.to_owned(), login, created_at: now, last_used_at: now });
     }

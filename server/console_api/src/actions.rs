@@ -62,6 +62,7 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
                 .await
         }
     }?;
+
     tracing::info!(user = viewer.identity.user, from = %viewer.identity.address, ?action, "an action of the console");
     json(&json!({}))
 }

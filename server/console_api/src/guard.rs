@@ -62,6 +62,7 @@ pub async fn protect(
         Ok(()) => next.run(request).await,
         Err(reason) => ApiError::forbidden(reason).into_response(),
     };
+
     for (name, value) in RESPONSE_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -70,6 +70,7 @@ impl LoggedInUser {
         } else {
             self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id)
         };
+
         let mut searched = catalog.searched().clone();
         searched.actor.user = user;
         searched.actor.session_user = user;
@@ -109,6 +110,7 @@ impl Login {
         if gateway.lease_age().is_none() {
             return Ok(true);
         }
+
         match gateway.proof(&login_request(&self.user, &self.database, peer)).await {
             Ok(proof) => Ok(proof == self.required_credential),
             Err(error) if error.sqlstate == SqlState::CANNOT_CONNECT_NOW => Err(error),
@@ -125,6 +127,7 @@ impl FromRequestParts<Arc<Console>> for LoggedInUser {
         let peer = parts.extensions.get::<Peer>().ok_or_else(logged_out)?;
         let secrets = request_secrets(&request_head(&parts.headers, peer)).ok_or_else(logged_out)?;
         let login = console.logins.lock().get(secrets, SystemClock.now().0).cloned().ok_or_else(logged_out)?;
+
         let sql_node = sql_node(console)?.clone();
         if !login.is_valid(sql_node.gateway(), peer).await? {
             console.logins.lock().remove(secrets);
@@ -133,6 +136,7 @@ impl FromRequestParts<Arc<Console>> for LoggedInUser {
                 "the role or its login rule has changed: log in again",
             ));
         }
+
         let identity =
             SessionIdentity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
         Ok(LoggedInUser { sql_node, identity })
@@ -162,9 +166,11 @@ pub(super) async fn log_in(
         .await
         .inspect_err(|error| tracing::info!(%from, reason = error.message, "a console login was refused"))?;
     tracing::info!(%from, user, "a role has logged in to the console");
+
     let [cookie, token] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
     let secrets = Secrets { cookie: &cookie, token: &token };
     console.logins.lock().insert(secrets, &user, Arc::new(login), SystemClock.now().0);
+
     let set_cookie = request_head(&headers, &peer).set_cookie(Some(&cookie));
     Ok(([(header::SET_COOKIE, set_cookie)], json(&json!({ "token": token }))?).into_response())
 }
@@ -176,20 +182,18 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
             "this node accepts no login without TLS; the console gets TLS from --certs-dir",
         ));
     }
+
     let sql_node = sql_node(console)?;
     let gateway = sql_node.gateway();
     let proof = gateway.proof(&login_request(&user, &database, peer)).await?;
     if !matches!(proof, RequiredCredential::None | RequiredCredential::Certificate) {
         check_password(console, peer, &user, password, proof.clone()).await?;
     }
+
     // Opening a session checks LOGIN, CONNECT and the connection limits.
-    sql::run(
-        console,
-        sql_node,
-        &SessionIdentity { user: user.clone(), database: database.clone(), address: peer.address },
-        sql::ConsoleTask::Connect,
-    )
-    .await?;
+    let identity = SessionIdentity { user: user.clone(), database: database.clone(), address: peer.address };
+    sql::run(console, sql_node, &identity, sql::ConsoleTask::Connect).await?;
+
     let role_oid = role_oid(gateway, &user).filter(|_| gateway.may_monitor(&user));
     let role_oid = role_oid.ok_or_else(|| ApiError::forbidden("the console needs the privileges of pg_monitor"))?;
     Ok(Login { user, role_oid, database, required_credential: proof })
@@ -203,12 +207,17 @@ async fn check_password(
     required: RequiredCredential,
 ) -> Result<(), ApiError> {
     let is_right = sql_port::password::matches(&console.password_checks, user, password, required).await;
+
     let wait =
         console.host.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
     let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
     SystemClock.sleep(wait.ok_or_else(too_many)?).await;
-    let message = format!("password authentication failed for user \"{user}\"");
-    if is_right { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_PASSWORD, message).into()) }
+
+    if !is_right {
+        let message = format!("password authentication failed for user \"{user}\"");
+        return Err(SqlError::new(SqlState::INVALID_PASSWORD, message).into());
+    }
+    Ok(())
 }
 
 /// `POST /api/logout`: ends the login and deletes the session cookie.

@@ -192,10 +192,12 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     let Statement { role, database, query, search_path } =
         serde_json::from_str(&query_value(&console, &viewer, lookup).await?)
             .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
+
     if role != viewer.identity.user && !viewer.is_admin() {
         return Err(ApiError::forbidden("only superusers and the statement's own role see its plan"));
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
+
     let author = SessionIdentity { user: role, database, address: viewer.identity.address };
     // Report all errors as status 400. EXPLAIN runs as the role that issued the statement. If that role cannot log in,
     // the browser would mistake the resulting status 401 for the end of its own login.
@@ -208,6 +210,7 @@ fn check_plannable(statement: &str) -> Result<(), &'static str> {
     if statement.len() >= CUT_TEXT_BYTES {
         return Err("only the beginning of this statement's text was kept");
     }
+
     let mut rest = statement;
     loop {
         rest = rest.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
@@ -216,9 +219,13 @@ fn check_plannable(statement: &str) -> Result<(), &'static str> {
         let Some((_, after)) = comment_end else { break };
         rest = after;
     }
+
     let command = rest.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_planned = PLANNED_COMMANDS.iter().any(|planned| planned.eq_ignore_ascii_case(command));
-    if is_planned { Ok(()) } else { Err("this kind of statement has no plan") }
+    if !is_planned {
+        return Err("this kind of statement has no plan");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -52,6 +52,7 @@ impl CounterReading {
         let histogram = metric.get_histogram();
         let cumulative = histogram.get_bucket().iter().map(|bucket| bucket.get_cumulative_count());
         let cumulative = cumulative.chain([histogram.get_sample_count()]);
+
         CounterReading {
             taken_at: SystemClock.now(),
             statements: counters.statements.load(Ordering::Relaxed),
@@ -92,6 +93,7 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
     while console.host.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
         let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
+
         let totals = CounterReading::read(&console, &cpu);
         let data_dir = console.host.data_dir.clone();
         let disk = on_thread(move || rustix::fs::statvfs(&data_dir)).await;
@@ -104,6 +106,7 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
             ..totals.sample_since(&before)
         };
         before = totals;
+
         if let Some(store) = console.host.node.store() {
             let mut history = console.history.lock();
             history.push(store.0, sample);

@@ -63,6 +63,7 @@ async fn refresh_if_stale(console: &Console, age_max_ms: fn(&Snapshot) -> u64) -
     if state.last_attempt.is_some_and(|attempted| SystemClock.now().since(attempted) < age_max) {
         return state;
     }
+
     match fetch_snapshot(console).await {
         Ok((snapshot, _)) if snapshot.is_incomplete(&state.latest) => state.error = None,
         Ok((snapshot, operators)) => {
@@ -85,6 +86,7 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
     let gateway = console.host.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
     let pd = console.host.node.pd_client();
     let status = with_timeout(pd.cluster_status()).await?;
+
     let mut regions = Vec::new();
     let mut rest = KeyRange::default();
     loop {
@@ -96,6 +98,7 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
             _ => break,
         }
     }
+
     let operators =
         with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
     let tables = table_names(&gateway.known_catalog());

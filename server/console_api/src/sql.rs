@@ -82,6 +82,7 @@ pub(super) async fn run(
         is_internal: true,
         ..Startup::default()
     };
+
     let answer = async {
         let permit = console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
         let sql_node = sql_node.clone();
@@ -126,6 +127,7 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
             batch.encode_row(row, &[], &mut encoded)?;
             // A DataRow's body begins with the number of columns and the length of the first value.
             encoded.advance(encoded.len().min(size_of::<i16>() + size_of::<i32>()));
+
             bytes += encoded.len();
             if bytes > RESULT_BYTES_MAX {
                 return Err(SqlError::unavailable("the result is too large for the console"));
@@ -143,6 +145,7 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
     prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
     query_values(session, "BEGIN READ ONLY").await?;
+
     let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
     session.bind("", PREPARED_NAME, &[], vec![None; parameters], &[]).boxed().await?;
     session.execute("", 0, false).await?;
@@ -150,6 +153,7 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
     if parameters == 0 {
         return Ok(lines);
     }
+
     // All parameters were bound to NULL, so the plan's lines about keys and regions are meaningless. Remove them.
     lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
     Ok(lines)
@@ -161,10 +165,11 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
 /// trailing parameters are declared as integers. If all attempts fail, returns the first error.
 async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
     let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
+
     let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();
     let mut types = vec![0; text.split('$').skip(1).filter_map(number).max().map_or(0, usize::from)];
-    for at in (0..types.len()).rev().take(GUESSED_PARAMETERS_MAX) {
-        types[at] = INTEGER_OID;
+    for index in (0..types.len()).rev().take(GUESSED_PARAMETERS_MAX) {
+        types[index] = INTEGER_OID;
         session.sync().boxed().await?;
         if session.parse(PREPARED_NAME, text, &types).boxed().await.is_ok() {
             return Ok(());

@@ -62,6 +62,7 @@ pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: Logg
     let id = parameter(&uri, "id");
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
+
     let tables = snapshots::table_names(&viewer.sql_node.gateway().known_catalog());
     let catalog = viewer.catalog()?;
     json(&json!({
@@ -96,14 +97,18 @@ pub(super) async fn get_charts(State(console): State<Arc<Console>>, _: LoggedInU
         sampler::collect_remote_samples(&console).await,
         parameter(&uri, "window_ms").unwrap_or(RETENTION_MS),
     );
+
     let names: String = parameter(&uri, "names").unwrap_or_default();
     let charts: Option<Vec<_>> = {
         let history = console.history.lock();
         names.split(',').take(CHARTS_MAX).map(|name| chart::chart(name, &history, window)).collect()
     };
     let mut charts = charts.ok_or_else(|| ApiError::bad_request("no such chart"))?;
+
     let width = parameter(&uri, "width").unwrap_or_default();
-    charts.iter_mut().try_for_each(|chart| chart.render(window, width)).map_err(ApiError::unavailable)?;
+    for chart in &mut charts {
+        chart.render(window, width).map_err(ApiError::unavailable)?;
+    }
     json(&json!({ "window": window, "charts": charts }))
 }
 
@@ -130,6 +135,7 @@ pub(super) async fn get_problems(State(console): State<Arc<Console>>, viewer: Lo
     // Where SQL does not answer, that is already a finding.
     let replication =
         if activity.is_ok() { replication_status::fetch(viewer.sql_node.gateway()).await.ok() } else { None };
+
     let state = snapshots::lock_current(&console).await;
     let mut findings = attention::findings(&state.latest, &console.history.lock(), activity);
     findings.extend(replication.unwrap_or_default().findings());

@@ -41,9 +41,11 @@ pub(super) fn split(result: ResultStream, schema: &Schema, count: usize, tasks: 
     if count == 1 {
         return vec![result];
     }
+
     let (requests, queue) = mpsc::unbounded_channel::<Request>();
     let abandonment = CancellationToken::new();
     let endpoints = (0..count).map(|_| endpoint(schema, requests.clone(), abandonment.clone())).collect();
+
     let dealing = deal(result.skip(1).fuse().boxed(), queue);
     tasks.run("Flight SQL endpoints", async move {
         tokio::select! {

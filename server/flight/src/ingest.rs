@@ -33,6 +33,7 @@ impl FlightSession {
                 format!("option \"{option}\" not recognized"),
             ));
         }
+
         let schema = match (command.schema.as_deref().filter(|schema| !schema.is_empty()), command.temporary) {
             (Some(_), true) => return Err(violation("a temporary table has no schema")),
             (Some(schema), false) => schema.to_owned(),
@@ -58,22 +59,25 @@ impl FlightSession {
         let schema = upload.schema().filter(|schema| !schema.fields().is_empty()).cloned();
         let schema = schema.ok_or_else(|| violation("an ingest has no columns"))?;
         let is_new = self.define_table(&command, &table, &schema).await?;
+
         // A query by itself is its own transaction. The COPY after it then is too, which allows a faster load.
         let mut targets = vec![Target::of(pg::oid::TEXT); schema.fields().len()];
         let column_names = Vec::from_iter(schema.fields().iter().map(|field| truncated(field.name())));
         for columns in self.run(COLUMN_TYPES, &[Some(&table)], !is_new).await? {
             for row in 0..columns.len() {
                 if let (Datum::Text(name), Datum::Oid(oid)) = (columns.datum(row, 0)?, columns.datum(row, 1)?)
-                    && let Some(at) = column_names.iter().position(|candidate| *candidate == name.as_str())
+                    && let Some(position) = column_names.iter().position(|candidate| *candidate == name.as_str())
                 {
-                    targets[at] = Target::of(oid);
+                    targets[position] = Target::of(oid);
                 }
             }
         }
+
         let names = Vec::from_iter(schema.fields().iter().map(|field| quoted(field.name()))).join(", ");
         self.parse("", &format!("COPY {table} ({names}) FROM STDIN (ENCODING 'UTF8')")).await?;
         self.start("", Vec::new(), true).await?;
         self.sql.next().await?;
+
         while let Some(rows) = batch {
             if rows.schema_ref() != &schema {
                 return Err(violation("the schema of an ingest has changed"));
@@ -83,6 +87,7 @@ impl FlightSession {
             }
             batch = upload.next(self).await?;
         }
+
         self.sql.copy_done().await?;
         Ok(self.next_rows().await?.err().unwrap_or(0))
     }
@@ -95,8 +100,8 @@ impl FlightSession {
         schema: &Schema,
     ) -> SqlResult<bool> {
         let options = command.table_definition_options.unwrap_or_default();
-        let found = self.run("SELECT 1 WHERE pg_catalog.to_regclass($1) IS NOT NULL", &[Some(table)], true).await?;
-        match (!found.is_empty(), options.if_exists(), options.if_not_exist()) {
+        let matches = self.run("SELECT 1 WHERE pg_catalog.to_regclass($1) IS NOT NULL", &[Some(table)], true).await?;
+        match (!matches.is_empty(), options.if_exists(), options.if_not_exist()) {
             (true, TableExistsOption::Append, _) => return Ok(false),
             (true, TableExistsOption::Replace, _) => drop(self.run(&format!("DROP TABLE {table}"), &[], false).await?),
             (true, ..) => {
@@ -106,11 +111,13 @@ impl FlightSession {
             (false, _, TableNotExistOption::Create) => {}
             (false, ..) => return Err(SqlError::undefined_table(&command.table)),
         }
+
         let mut columns = Vec::new();
         for field in schema.fields() {
             let constraint = if field.is_nullable() { "" } else { " NOT NULL" };
             columns.push(format!("{} {}{constraint}", quoted(field.name()), column_definition(field)?));
         }
-        self.run(&format!("CREATE TABLE {table} ({})", columns.join(", ")), &[], false).await.map(|_| true)
+        self.run(&format!("CREATE TABLE {table} ({})", columns.join(", ")), &[], false).await?;
+        Ok(true)
     }
 }

@@ -79,12 +79,14 @@ pub async fn serve(sql_listener: Arc<SqlListener>, listener: TcpListener, tasks:
     let mut preauth = PreauthListener::new(listener, PREAUTH_CONNECTIONS);
     let password_checks = Arc::new(Semaphore::new(PASSWORD_CHECKS));
     let port = Arc::new(Port { sql_listener, tasks, password_checks, logins: Mutex::default() });
+
     loop {
         let (stream, permit) = tokio::select! {
             biased;
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => return,
             accepted = preauth.accept() => accepted,
         };
+
         let connection = serve_connection(Arc::clone(&port), stream, permit);
         port.tasks.run("Flight SQL connection", async move {
             if let Err(error) = connection.await {
@@ -104,16 +106,19 @@ async fn serve_connection(port: Arc<Port>, stream: TcpStream, permit: PreauthPer
         Ok((Box::new(accepted.stream) as Box<dyn Socket>, true, accepted.subject.map(|subject| subject.name)))
     };
     let (socket, has_tls, certificate) = timeout(DEADLINE, permit.unless_evicted(opening)).await??;
+
     let (sessions, watched_sessions) = watch::channel(Sessions::new());
     let client = Arc::new(Client { port, permit, has_tls, certificate, sessions });
     let caller = Arc::clone(&client);
     let service = service_fn(move |request: hyper::Request<Incoming>| serve_call(Arc::clone(&caller), request));
+
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .serve_connection(TokioIo::new(socket), service);
+
     tokio::select! {
         served = client.permit.unless_evicted(async { connection.await.map_err(io::Error::other) }) => served,
         () = await_disuse(watched_sessions) => Ok(()),

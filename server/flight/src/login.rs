@@ -89,19 +89,22 @@ impl Client {
     /// protection than the login had, or needs a password that the login did not give.
     pub async fn session(self: &Arc<Self>, token: Option<String>) -> SqlResult<Arc<SessionHandle>> {
         let token = token.ok_or_else(|| refusal("log in with a user name first"))?;
-        let known = self.sessions.borrow().get(&token).cloned();
-        if let Some(session) = known {
+        let attached_session = self.sessions.borrow().get(&token).cloned();
+        if let Some(session) = attached_session {
             return Ok(session);
         }
+
         let login = self.port.logins.lock().get(&token).and_then(Weak::upgrade);
         let login = login.ok_or_else(|| refusal("the session has ended, or is on another node: log in again"))?;
         if login.has_tls && !self.has_tls {
             return Err(refusal("the session needs a connection with TLS").with_hint("Connect with grpc+tls://."));
         }
+
         let required = self.required_credential(&login.session.user, &login.database).await?;
         if is_password(&required) && !login.has_password {
             return Err(refusal("this connection needs a password: log in again"));
         }
+
         let session = Arc::clone(&login.session);
         self.attach(login);
         Ok(session)
@@ -111,6 +114,7 @@ impl Client {
     fn attach(self: &Arc<Self>, login: Arc<Login>) {
         self.sessions.send_modify(|sessions| drop(sessions.insert(login.token.clone(), Arc::clone(&login.session))));
         self.permit.leave();
+
         let client = Arc::clone(self);
         self.port.tasks.run("Flight SQL login", async move {
             let absence = async {
@@ -154,10 +158,12 @@ impl Client {
         if listener.config().tls_required && !self.has_tls {
             return Err(refusal("connections without TLS are not accepted").with_hint("Connect with grpc+tls://."));
         }
+
         let (user, password) = basic_credentials(headers).ok_or_else(|| refusal("the login has no user name"))?;
         let database = headers.get("database").map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
         let database = database.unwrap_or_else(|| user.clone());
         let sql_node = listener.sql_node.get().ok_or_else(starting_up)?;
+
         let required = self.required_credential(&user, &database).await?;
         let has_password = is_password(&required);
         let system_user = match &required {
@@ -173,6 +179,7 @@ impl Client {
                 Some(format!("password:{user}"))
             }
         };
+
         let slot = listener.claim_session(sql_node.gateway(), &user)?;
         let startup = Startup {
             user: user.clone(),
@@ -183,6 +190,7 @@ impl Client {
         };
         let session = sql_node.connect(startup)?;
         session.log().connection(&address.to_string(), if self.has_tls { "Flight SQL, TLS" } else { "Flight SQL" });
+
         let (session, serving) = SessionHandle::new(session, user, &self.port);
         let token = Uuid::new_v4().simple().to_string();
         let port = Arc::clone(&self.port);
@@ -190,6 +198,7 @@ impl Client {
         let login = Arc::new(Login { port, token: token.clone(), session, database, has_tls, has_password });
         self.port.logins.lock().insert(token.clone(), Arc::downgrade(&login));
         self.attach(login);
+
         listener.run_session_task(async move {
             serving.await;
             drop(slot);

@@ -79,6 +79,7 @@ fn server_properties() -> SqlResult<SqlInfoData> {
     properties.append(SqlInfo::FlightSqlServerArrowVersion, arrow::ARROW_VERSION);
     properties.append(SqlInfo::FlightSqlServerTransaction, SqlSupportedTransaction::Transaction as i32);
     properties.append(SqlInfo::SqlIdentifierQuoteChar, "\"");
+
     for (property, value) in [
         (SqlInfo::FlightSqlServerReadOnly, false),
         (SqlInfo::FlightSqlServerSql, true),
@@ -92,6 +93,7 @@ fn server_properties() -> SqlResult<SqlInfoData> {
     ] {
         properties.append(property, value);
     }
+
     properties.build().map_err(internal)
 }
 
@@ -124,6 +126,7 @@ fn standard_types(only: Option<i32>) -> SqlResult<RecordBatch> {
             ..XdbcTypeInfo::default()
         });
     }
+
     types.build().map_err(internal)?.record_batch(only).map_err(internal)
 }
 
@@ -148,26 +151,38 @@ impl FlightSession {
             }
             Command::CommandGetTableTypes(request) => {
                 let mut builder = request.into_builder();
-                TABLE_TYPES.iter().for_each(|name| builder.append(name));
+                for name in TABLE_TYPES.iter() {
+                    builder.append(name);
+                }
                 return builder.build().map_err(internal);
             }
             Command::CommandGetDbSchemas(request) => {
                 let mut builder = request.clone().into_builder();
                 let schemas = self.fetch(SCHEMAS, &[]).await?;
-                schemas.column(0).as_string::<i32>().iter().flatten().for_each(|name| builder.append(&database, name));
+                for name in schemas.column(0).as_string::<i32>().iter().flatten() {
+                    builder.append(&database, name);
+                }
                 return builder.build().map_err(internal);
             }
             Command::CommandGetTables(request) => return self.tables(request, &database).await,
-            Command::CommandGetPrimaryKeys(of) => {
+            Command::CommandGetPrimaryKeys(request) => {
                 return self
-                    .keys(PRIMARY_KEYS, &table(&of.catalog, &of.db_schema, &of.table), PRIMARY_KEY_COLUMNS)
+                    .keys(
+                        PRIMARY_KEYS,
+                        &table(&request.catalog, &request.db_schema, &request.table),
+                        PRIMARY_KEY_COLUMNS,
+                    )
                     .await;
             }
-            Command::CommandGetExportedKeys(of) => (table(&of.catalog, &of.db_schema, &of.table), [None; 3]),
-            Command::CommandGetImportedKeys(of) => ([None; 3], table(&of.catalog, &of.db_schema, &of.table)),
-            Command::CommandGetCrossReference(of) => (
-                table(&of.pk_catalog, &of.pk_db_schema, &of.pk_table),
-                table(&of.fk_catalog, &of.fk_db_schema, &of.fk_table),
+            Command::CommandGetExportedKeys(request) => {
+                (table(&request.catalog, &request.db_schema, &request.table), [None; 3])
+            }
+            Command::CommandGetImportedKeys(request) => {
+                ([None; 3], table(&request.catalog, &request.db_schema, &request.table))
+            }
+            Command::CommandGetCrossReference(request) => (
+                table(&request.pk_catalog, &request.pk_db_schema, &request.pk_table),
+                table(&request.fk_catalog, &request.fk_db_schema, &request.fk_table),
             ),
             other => return Err(SqlError::unsupported(other.type_url())),
         };
@@ -206,6 +221,7 @@ impl FlightSession {
         let names = &request.table_name_filter_pattern;
         let values = [schemas.as_deref(), names.as_deref(), Some(if request.include_schema { "t" } else { "f" })];
         let rows = self.fetch(TABLES, &values).await?;
+
         let mut builder = request.clone().into_builder();
         let text = |column: usize, row| rows.column(column).as_string::<i32>().value(row);
         let oid = |column: usize, row| rows.column(column).as_primitive::<UInt32Type>().value(row);
@@ -215,6 +231,7 @@ impl FlightSession {
             let encoder = Encoder::new([(text(4, *row), ColumnType { pg_type, type_mod })]);
             Arc::new(Field::clone(encoder.schema().field(0)).with_nullable(!rows.column(7).as_boolean().value(*row)))
         };
+
         for table in Vec::from_iter(0..rows.num_rows()).chunk_by(|a, b| oid(3, *a) == oid(3, *b)) {
             let columns = table.iter().filter(|row| rows.column(4).is_valid(**row));
             let schema = Schema::new(Vec::from_iter(columns.map(field)));

@@ -55,6 +55,7 @@ pub(super) fn channel(schema: &Schema) -> (ResultSender, ResultStream) {
             Some(record.and_then(|record| FlightData::decode(record).map_err(internal)))
         })))
     };
+
     let messages = ReceiverStream::new(received).flat_map(stream::iter).map(Ok).chain(rest.try_flatten_stream());
     (ResultSender { batches, end }, stream::iter([schema_message(schema)]).chain(messages).boxed())
 }
@@ -71,16 +72,18 @@ pub(super) fn messages(batch: &RecordBatch) -> SqlResult<Vec<FlightData>> {
     let options = IpcWriteOptions::default();
     let encoded = IpcDataGenerator::default().encode(batch, &mut dictionaries, &options, &mut Default::default());
     let message = FlightData::from(encoded.map_err(internal)?.1);
+
     let rows = batch.num_rows();
     let pieces = message.data_body.len().div_ceil(MESSAGE_BYTES).min(rows);
     if pieces <= 1 {
         return Ok(vec![message]);
     }
     drop(message);
+
     let step = rows.div_ceil(pieces);
-    let mut all = Vec::new();
+    let mut piece_messages = Vec::new();
     for start in (0..rows).step_by(step) {
-        all.extend(messages(&batch.slice(start, step.min(rows - start)))?);
+        piece_messages.extend(messages(&batch.slice(start, step.min(rows - start)))?);
     }
-    Ok(all)
+    Ok(piece_messages)
 }

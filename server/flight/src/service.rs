@@ -156,6 +156,7 @@ let sqlstate = error.sqlstate.0;
         tracing::info!(target: gateway::backend::SQL_LOG, %from, sqlstate, reason = error.message, "a Flight SQL login was refused");
         status::of(error)
     })?;
+
         let header = format!("Bearer {token}").parse().map_err(|error| status::of(internal(error)))?;
         let mut response = reply_with([HandshakeResponse { protocol_version: 0, payload: token.into() }]);
         response.metadata_mut().insert("authorization", header);
@@ -171,6 +172,7 @@ fn flight_info(client: &Client, request: Request<FlightDescriptor>) -> BoxFuture
         let statement = query_of(&command);
         // Drivers send their headers with every call, and metadata has a prescribed order.
         let count = if statement.is_some() { count } else { 1 };
+
         let (schema, result) = match statement {
             Some(statement) => session.call(|session| session.query(statement).boxed()).await,
             None => {
@@ -179,6 +181,7 @@ fn flight_info(client: &Client, request: Request<FlightDescriptor>) -> BoxFuture
             }
         }
         .map_err(status::of)?;
+
         let mut flight = FlightInfo { schema: schema_bytes(&schema).map_err(status::of)?, ..FlightInfo::new() };
         for part in endpoints::split(result, &schema, count, &client.port.tasks) {
             flight = flight.with_endpoint(FlightEndpoint::new().with_ticket(Ticket::new(session.issue_ticket(part))));
@@ -204,9 +207,10 @@ fn receive(request: Request<Streaming<FlightData>>) -> BoxFuture<'static, Reply<
         let (session, mut messages) = open(request)?;
         let mut message = messages.message().await?;
         let descriptor = message.as_ref().and_then(|first| first.flight_descriptor.as_ref());
-        let command = command_of(
-            descriptor.ok_or_else(|| status::of(violation("DoPut has no command, or no batch to carry it")))?,
-        )?;
+        let descriptor =
+            descriptor.ok_or_else(|| status::of(violation("DoPut has no command, or no batch to carry it")))?;
+        let command = command_of(descriptor)?;
+
         let (sender, upload) = Upload::channel();
         let forward = async {
             while message.is_some() && sender.send(message.take()).await.is_ok() {
@@ -217,6 +221,7 @@ fn receive(request: Request<Streaming<FlightData>>) -> BoxFuture<'static, Reply<
             drop(sender.send(None).await);
             std::future::pending().await
         };
+
         let app_metadata = tokio::select! {
             done = session.call(|session| put(session, command, upload).boxed()) => done.map_err(status::of),
             failure = forward => failure,

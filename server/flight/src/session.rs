@@ -100,11 +100,19 @@ impl Drop for CancelOnDrop {
         if !*self.is_running.lock() {
             return;
         }
+
         let is_running = Arc::clone(&self.is_running);
         let grace = self.grace;
         let token = self.canceller.token.clone();
         // The lock is held while cancelling, so that the cancel cannot hit the next job.
-        let cancel = move || is_running.lock().then(|| token.cancel()).is_some();
+        let cancel = move || {
+            let is_running = is_running.lock();
+            if *is_running {
+                token.cancel();
+            }
+            *is_running
+        };
+
         self.canceller.port.tasks.run("Flight SQL cancel", async move {
             SystemClock.sleep(grace).await;
             while cancel() {
@@ -127,6 +135,7 @@ impl SessionHandle {
             canceller: canceller.clone(),
             tickets: Mutex::default(),
         };
+
         let session = FlightSession {
             sql,
             queue: handle.jobs.downgrade(),
@@ -138,6 +147,7 @@ impl SessionHandle {
             last_id: 0,
             is_closed: false,
         };
+
         let serving = session.serve(queue, port.sql_listener.watch_phase());
         (Arc::new(handle), catalog::user_types::in_session(database, serving.boxed()))
     }
@@ -163,6 +173,7 @@ impl SessionHandle {
                 }
             })
         });
+
         let end = || self.canceller.token.check_terminated().err().unwrap_or_else(SqlError::terminated);
         self.jobs.send(job).await.map_err(|_| end())?;
         answer.await.map_err(|_| end())?
@@ -234,6 +245,7 @@ impl FlightSession {
             let idle = idle.unwrap_or_else(|| SystemClock.sleep(IDLE_LIMIT).map(|()| SqlError::idle_session()).boxed());
             let batches = self.result.as_ref().map(|result| result.sender.batches.clone());
             let token = self.sql.cancel_token();
+
             // The next job, or `None` if the client has room for a batch or has dropped the result.
             let event = tokio::select! {
                 biased;
@@ -243,6 +255,7 @@ impl FlightSession {
                 job = jobs.recv() => job.map(Some).ok_or_else(SqlError::terminated),
                 error = idle => Err(error),
             };
+
             match event {
                 Ok(None) => self.continue_result(None).await,
                 Ok(Some(job)) => {
@@ -257,6 +270,7 @@ impl FlightSession {
                 }
             }
         }
+
         drop((jobs, self.result.take()));
         self.sql.close().await;
     }
@@ -281,17 +295,22 @@ impl FlightSession {
             self.sql.fail_message(true);
             self.sql.await_lock_release().await;
         }
+
         self.sql.close_portal("");
         let synced = AssertUnwindSafe(self.sql.sync().boxed()).catch_unwind().await;
         let synced = self.after_panic(synced);
+
         // Flight has no messages for these.
         drop((self.sql.take_notices(), self.sql.take_parameter_changes(), self.sql.backend().take_notifications()));
         self.sql.rest();
-        outcome.and_then(|value| synced.map(|()| value)).inspect_err(|error| {
+
+        let outcome = outcome.and_then(|value| synced.map(|()| value));
+        if let Err(error) = &outcome {
             self.canceller.port.sql_listener.counters().errors.fetch_add(1, Ordering::Relaxed);
             self.sql.count_error(error);
             self.is_closed |= error.severity == Severity::Fatal;
-        })
+        }
+        outcome
     }
 
     fn log_statement(&mut self, error: Option<&SqlError>) {
@@ -338,6 +357,7 @@ impl FlightSession {
             };
             drop(sender.batches.try_send(results::messages(&rows.to_arrow(&encoder)?)?));
         }
+
         let cancel = self.canceller.on_drop(RESULT_GRACE);
         self.result =
             Some(OpenResult { encoder, sender, _running: RunningWork::start(Arc::clone(&cancel.is_running)) });
@@ -369,10 +389,13 @@ impl FlightSession {
                     drop(result.sender.batches.try_send(messages));
                     return Ok(false);
                 };
-                messages.iter().try_for_each(|message| store.push(&message.encode_to_vec()))?;
+                for message in &messages {
+                    store.push(&message.encode_to_vec())?;
+                }
             }
             Ok(true)
         };
+
         let outcome = AssertUnwindSafe(work).catch_unwind().await;
         match self.after_panic(outcome) {
             Ok(false) => self.result = Some(result),

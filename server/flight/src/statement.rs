@@ -61,6 +61,7 @@ impl Upload {
             }
             Ok(message.map(|message| (message, receiver)))
         });
+
         // A message with only the command has no header.
         let messages = messages.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
         (sender, Upload(FlightRecordBatchStream::new_from_flight_data(messages.fuse())))
@@ -80,6 +81,7 @@ impl Upload {
                 return Err(SqlError::canceled().with_detail("The upload has stalled while another call was waiting."));
             }
         };
+
         batch.map_err(|_| violation("its Arrow data contradicts itself"))?.map_err(|error| match error {
             FlightError::Tonic(_) => SqlError::canceled(),
             other => violation(other),
@@ -100,11 +102,13 @@ impl FlightSession {
 
     /// Fails with 25P01 if a call names a transaction that is not the session's.
     fn check_transaction(&self, id: Option<&[u8]>) -> SqlResult<()> {
-        if id.is_none_or(|id| id.is_empty() || self.transaction.as_ref().is_some_and(|own| own.as_bytes() == id)) {
-            Ok(())
-        } else {
-            Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown"))
+        if let Some(id) = id
+            && !id.is_empty()
+            && self.transaction.as_ref().is_none_or(|current_id| current_id.as_bytes() != id)
+        {
+            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown"));
         }
+        Ok(())
     }
 
     /// Like [`Self::check_transaction`]. If the client has ended its transaction with SQL's COMMIT or ROLLBACK, also begins
@@ -184,10 +188,12 @@ impl FlightSession {
     pub async fn query(&mut self, statement: Statement) -> SqlResult<(SchemaRef, ResultStream)> {
         let name = self.resolve(statement).await?;
         let values = self.parameters.remove(&name).unwrap_or_default();
+
         // Arrow cannot hold every value. So a write commits only after all its rows have been encoded.
         let description = self.sql.describe_statement(&name).boxed().await?;
         let returns_written_rows = description.writes && description.fields.is_some();
         self.start(&name, values, !returns_written_rows).await?;
+
         let encoder = self.encoder().await?;
         let schema = Arc::clone(encoder.schema());
         let result =
@@ -203,6 +209,7 @@ impl FlightSession {
     pub async fn bind(&mut self, handle: Bytes, mut upload: Upload) -> SqlResult<()> {
         let name = self.resolve(Statement::Prepared(handle)).await?;
         let targets = self.parameter_targets(&name).await?;
+
         let mut values = None;
         self.parameters.remove(&name);
         while let Some(batch) = upload.next(self).await? {
@@ -212,6 +219,7 @@ impl FlightSession {
                 }
             }
         }
+
         self.parameters.extend(values.map(|values| (name, values)));
         Ok(())
     }
@@ -223,6 +231,7 @@ impl FlightSession {
         if name.is_empty() {
             return self.count_rows(&name, Vec::new(), true).await;
         }
+
         let targets = self.parameter_targets(&name).await?;
         let mut count = 0;
         let mut has_run = false;
@@ -232,6 +241,7 @@ impl FlightSession {
                 has_run = true;
             }
         }
+
         let has_parameters = upload.schema().is_some_and(|schema| !schema.fields().is_empty());
         if has_run || has_parameters { Ok(count) } else { self.count_rows(&name, Vec::new(), true).await }
     }
@@ -257,6 +267,7 @@ impl FlightSession {
                 ));
             }
         }
+
         self.run("BEGIN", &[], true).await?;
         let id = self.new_id();
         Ok(self.transaction.insert(id).clone().into())
@@ -270,11 +281,13 @@ impl FlightSession {
             let message = "the transaction cannot commit, because one of its statements has failed";
             return Err(SqlError::new(SqlState::IN_FAILED_SQL_TRANSACTION, message).with_hint("Roll it back."));
         }
+
         if let Err(error) = self.run(if commits { "COMMIT" } else { "ROLLBACK" }, &[], true).await {
             self.sql.abort();
             drop(self.run("BEGIN", &[], true).await);
             return Err(error);
         }
+
         self.transaction = None;
         Ok(())
     }

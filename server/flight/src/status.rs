@@ -27,6 +27,7 @@ pub(super) fn of(error: SqlError) -> Status {
         (_, "XX") => Code::Internal,
         _ => Code::Unknown,
     };
+
     let shortened = |text: &str| String::from_iter(text.chars().take(PART_CHARACTERS));
     let mut message = format!("{} (SQLSTATE {state})", shortened(&error.message));
     for (label, text) in [("DETAIL", &error.detail), ("HINT", &error.hint), ("CONTEXT", &error.place)] {

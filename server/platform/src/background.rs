@@ -113,8 +113,12 @@ pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
 /// Returns the runtime on which to spawn long-running work. Callers on the low-priority runtime stay there; all others
 /// get the bulk runtime. Returns `None` if [`bulk_runtime`] has not been called yet.
 pub fn runtime_for_bulk() -> Option<Handle> {
-    let runtime = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
-    runtime.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))
+    if PACE.with_borrow(Option::is_some)
+        && let Ok(runtime) = Handle::try_current()
+    {
+        return Some(runtime);
+    }
+    BULK.get().map(|runtime| runtime.handle().clone())
 }
 
 fn get_or_start_runtime(
@@ -127,6 +131,7 @@ fn get_or_start_runtime(
         if let Some(runtime) = runtime.get() {
             return Ok(runtime.handle().clone());
         }
+
         let mut builder = Builder::new_multi_thread();
         builder.enable_all().thread_name(name).thread_stack_size(stack_bytes).on_thread_start(on_start);
         if let Err(second) = runtime.set(builder.build()?) {

@@ -100,6 +100,7 @@ impl Channels {
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
+
         if channels.len() >= ADDRESSES_MAX {
             channels.clear();
         }
@@ -129,6 +130,7 @@ async fn connect(
         }
         tls_handshake(socket, &address, tls).await
     };
+
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
     Ok(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route))
 }

@@ -73,6 +73,7 @@ impl ChangeLog {
                 tables.extend(TableStorage::decode(&value)?.map(|table| (Bytes::copy_from_slice(&key), table)));
             }
         }
+
         let mut log = ChangeLog { client, position: since, tables, live_tables: LiveTables::default() };
         log.collect_live_tables();
         Ok(log)
@@ -96,7 +97,9 @@ impl ChangeLog {
     ) -> Result<(), E> {
         let until = self.client.timestamp().await.map_err(SqlError::from)?;
         let schema = self.schema_changes(until).await?;
-        schema.tables.values().flatten().for_each(|table| self.live_tables.add(table));
+        for table in schema.tables.values().flatten() {
+            self.live_tables.add(table);
+        }
 
         let mut ranges = Vec::from_iter(catalog_ranges().chain(data_ranges()));
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
@@ -128,6 +131,7 @@ impl ChangeLog {
             }
             self.collect_live_tables();
         }
+
         self.position = until;
         Ok(())
     }

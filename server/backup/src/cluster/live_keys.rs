@@ -44,6 +44,7 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
             builder.push(key, value);
         }
     }
+
     Ok(builder.sort()?)
 }
 

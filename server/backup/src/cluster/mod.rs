@@ -95,38 +95,46 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
 /// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
 fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     holes.sort_by(|a, b| a.start.cmp(&b.start));
-    let mut left = Vec::new();
+
+    let mut remainder = Vec::new();
     let mut start = range.start;
     for hole in holes {
-        left.push(KeyRange::new(start.clone(), hole.start));
+        remainder.push(KeyRange::new(start.clone(), hole.start));
         start = start.max(hole.end);
     }
-    left.push(KeyRange::new(start, range.end));
-    left.retain(|range| !range.is_empty());
-    left
+    remainder.push(KeyRange::new(start, range.end));
+
+    remainder.retain(|range| !range.is_empty());
+    remainder
 }
 
 /// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
 /// objects and dropped data are left out. Fails with 55000 during a restore.
 pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
     Box::pin(async move {
+        // The hold comes before the snapshot, so that no table of the snapshot is deleted in between.
         let hold = hold::take(gateway.client()).await?;
         store::sequence::flush_all(gateway.client()).await?;
+
         let txn = gateway.client().begin().await?;
         pin_snapshot(gateway, txn.start_ts());
         store::next_id(&txn).await?;
+
         let catalog = store::load(&txn).await?;
         let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
         let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
         let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
         holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
+
         let records = catalog_rows(&txn).await?;
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+
         let [statistics, tables, namespaces] = data_ranges();
         // Release 0.1.0 refuses to restore statistics.
         let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
         let statistics = Vec::from_iter(has_statistics.then_some(statistics));
         let ranges = [statistics, subtract_ranges(tables, holes), vec![namespaces]].concat();
+
         Ok(BackupPlan {
             hold,
             ts: txn.start_ts(),
@@ -176,6 +184,7 @@ pub fn export(
     Box::pin(async move {
         let txn = gateway.client().begin_at(ts);
         let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+
         let mut rows = SortedRunBuilder::default();
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {
@@ -186,6 +195,7 @@ pub fn export(
             }
             yield_now().await;
         }
+
         Ok((rows.sort()?, None))
     })
 }

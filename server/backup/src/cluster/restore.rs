@@ -74,11 +74,15 @@ fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
     {
         return Ok(record::encode(&table));
     }
-    let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
-    Ok(match object.filter(|object| object.subscription().is_some()) {
-        Some(object) => object::encode(&subscription::disabled(&object)),
-        None => Bytes::copy_from_slice(value),
-    })
+
+    if system_table(key) == Some(store::OBJECTS) {
+        let object = object::decode(value)?;
+        if object.subscription().is_some() {
+            return Ok(object::encode(&subscription::disabled(&object)));
+        }
+    }
+
+    Ok(Bytes::copy_from_slice(value))
 }
 
 /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
@@ -111,6 +115,8 @@ pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxF
                 tracing::info!(backup = backup.0, "a restore begins");
             }
         }
+
+        // Advance PD's ids to the backup's `next_id`, so that no new object gets the id of a restored one.
         let mut count = 1;
         while count > 0 {
             let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
@@ -132,12 +138,14 @@ pub fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> BoxF
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced_keys_error());
         }
+
         // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
         // delayed, it is older than anything written after the restore and cannot overwrite that.
         let txn = gateway.client().begin().await?;
         if read_stage(&txn, backup).await? != RestoreStage::Loading {
             return Err(wrong_state_error("no restore of this backup is under way"));
         }
+
         Ok(gateway.client().load(txn.start_ts(), run, false).await?)
     })
 }
@@ -161,7 +169,11 @@ pub fn finish_restore<'a>(
             }
             RestoreStage::Loading => {}
         }
-        catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
+
+        for (key, _) in catalog_rows(&txn).await? {
+            txn.delete(key)?;
+        }
+
         let ranges = Vec::from_iter(catalog_ranges());
         for (key, value) in catalog.rows() {
             if !ranges.iter().any(|range| range.contains(key)) {
@@ -170,11 +182,13 @@ pub fn finish_restore<'a>(
             txn.put(key.to_vec(), restored_record(key, value)?)?;
             txn.make_room().await?;
         }
+
         // A catalog that this build cannot read must not be committed.
         version = version.max(store::load(&txn).await?.version) + 1;
         set_counter(&txn, CATALOG_VERSION, version)?;
         set_counter(&txn, RESTORED, backup.0)?;
         txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+
         gateway.publish(version.into()).await?;
         ddl::upgrade::convert_restored(gateway, cluster_version, None).await?;
         ddl::upgrade::upgrade_definitions(gateway).await

@@ -123,14 +123,18 @@ pub fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) 
             Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
             other => (None, other),
         };
+
         if schedule.is_some() {
             let state = continued.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
             txn.put(key(), versioned(&BackupScheduleState { schedule, owner: 0, term: 0, ..state }))?;
         } else {
             txn.delete(key())?;
         }
+
         let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
         txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+
+        // The old log's safe point goes only after the commit: if that fails, the log still needs its changes.
         if let Some(ended) = ended {
             gateway.client().remove_service_safe_point(&safe_point_service(ended.id)).await?;
         }
@@ -145,9 +149,11 @@ pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<Schedule
     if state.owner != 0 && state.owner != gateway.id() && gateway.config().pd.gateway_alive(state.owner).await? {
         return Ok(ScheduleClaim::OwnedElsewhere);
     }
+
     let term = txn.start_ts().0;
     let schedule = state.schedule.clone().unwrap_or_default();
     let claim = BackupTerm { gateway: Arc::clone(gateway), id: state.id, term, schedule };
+
     let store = gateway.client().local_store().map_or(0, |store| store.0);
     txn.put(key(), versioned(&BackupScheduleState { owner: gateway.id(), store, term, ..state }))?;
     store::commit(&txn).await?;
@@ -215,6 +221,7 @@ impl BackupTerm {
                 outcome => return Ok(outcome.map(drop)?),
             }
         }
+
         Err(SqlError::serialization("The backup schedule is being changed by too many nodes at once."))
     }
 
@@ -242,6 +249,7 @@ impl BackupTerm {
             tracing::warn!("the change log ends at an unsafe recovery, and a new backup follows");
             return self.record_gap().await.map(|()| None);
         }
+
         Ok((state.logged_until != 0).then_some(Timestamp(state.logged_until)))
     }
 
@@ -257,8 +265,14 @@ impl BackupTerm {
             let message = format!("the location's files are {ahead_ms} ms ahead of the cluster's clock");
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
+
+        // Protect the changes from garbage collection before the state says that the log continues here.
         self.keep_changes(now).await?;
-        self.update(|state| (state.logged_until, state.timeline_start) = (now.0, timeline_start)).await?;
+        self.update(|state| {
+            state.logged_until = now.0;
+            state.timeline_start = timeline_start;
+        })
+        .await?;
         Ok(now)
     }
 

@@ -47,13 +47,14 @@ pub(super) struct LoadOptions {
 /// Runs the workload until the future is dropped. Returns at once without `--workload`.
 pub(super) async fn run(nodes: &Nodes, options: &LoadOptions) {
     let Some(Workload::Tpcc) = options.workload else { return };
-    let mut reported = String::new();
+    let mut last_reason = String::new();
     loop {
         let Err(error) = load_and_run(nodes, options).await else { continue };
+
         let reason = format!("{error:#}");
-        if reason != reported {
+        if reason != last_reason {
             println!("The workload has stopped, and will be started again: {reason}");
-            reported = reason;
+            last_reason = reason;
         }
         SystemClock.sleep(RETRY_PAUSE).await;
     }
@@ -79,6 +80,7 @@ async fn prepare_database(nodes: &Nodes) -> anyhow::Result<bool> {
     if let Ok(password) = std::env::var("PGPASSWORD") {
         config.password(password);
     }
+
     let (client, connection) = config.connect(NoTls).await?;
     let statements = async move {
         client.batch_execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements").await?;

@@ -70,6 +70,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
         first.ip().is_loopback(),
         "--sql-listen {first}: the demo asks for no password, so it listens on loopback only"
     );
+
     let (data_dir, _temporary) = match options.data_dir {
         Some(dir) => (dir, None),
         None => {
@@ -92,9 +93,10 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
 }
 
 async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -> anyhow::Result<()> {
-    let mut ending = ShutdownSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     let listener =
         TcpListener::bind(console).await.with_context(|| format!("the console's port {console} cannot be opened"))?;
+
     let serve = async {
         nodes.start_all().await?;
         print_banner(&nodes, console);
@@ -106,9 +108,12 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
     };
     let result = tokio::select! {
         result = serve => result,
-        () = ending.asked() => Ok(()),
+        () = signals.asked() => Ok(()),
     };
-    (0..nodes.ports().len()).for_each(|index| nodes.stop(index));
+
+    for index in 0..nodes.ports().len() {
+        nodes.stop(index);
+    }
     result
 }
 

@@ -73,6 +73,7 @@ impl Nodes {
         if self.running_since(index).is_some() {
             return Ok(());
         }
+
         let Ports { sql, grpc, http, flight } = self.ports[index];
         let founders = Vec::from_iter(self.ports.iter().map(|ports| ports.grpc.to_string())).join(",");
         let log_format = if matches!(self.log.log_format, LogFormat::Json) { "json" } else { "text" };
@@ -85,11 +86,13 @@ impl Nodes {
             format!("--log={}", self.log.log),
             format!("--log-format={log_format}"),
         ];
+
         let mut arguments = Vec::from(["start", "--insecure", "--data-dir"].map(OsString::from));
         arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
         arguments.extend(flags.map(OsString::from));
         arguments.extend(flight.map(|address| format!("--flight-listen={address}").into()));
         arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
+
         let process = ChildProcess::spawn(arguments, &self.log_file(index))?;
         self.processes.lock()[index] = Some((process, SystemClock.now()));
         Ok(())
@@ -103,7 +106,10 @@ impl Nodes {
     /// Starts all nodes and waits until they serve SQL. If a process exits meanwhile, fails with the last line of its
     /// log.
     pub async fn start_all(&self) -> anyhow::Result<()> {
-        (0..self.ports.len()).try_for_each(|index| self.start(index))?;
+        for index in 0..self.ports.len() {
+            self.start(index)?;
+        }
+
         for ports in &self.ports {
             while !is_ready(ports.http).await {
                 for index in 0..self.ports.len() {

@@ -75,10 +75,12 @@ async fn start_node(State(nodes): State<Arc<Nodes>>, body: Body) -> Reply {
 /// `POST /api/demo/stop`: kills a node. A running node must first confirm that the client is logged in as a superuser.
 async fn stop_node(State(nodes): State<Arc<Nodes>>, mut headers: HeaderMap, body: Body) -> Reply {
     let index = parse_node_index(&nodes, body).await?;
+
     let mut request = Request::get("/api/session").body(Body::empty()).map_err(ApiError::bad_request)?;
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::TRANSFER_ENCODING);
     *request.headers_mut() = headers;
+
     let session = send_to_oldest_node(&nodes, request).await?;
     if !session.status().is_success() {
         return Ok(session.map(Body::from));
@@ -86,6 +88,7 @@ async fn stop_node(State(nodes): State<Arc<Nodes>>, mut headers: HeaderMap, body
     if !serde_json::from_slice::<serde_json::Value>(session.body()).is_ok_and(|session| session["admin"] == true) {
         return Err(ApiError::forbidden("only a superuser may stop a node, and only while the cluster has a quorum"));
     }
+
     nodes.stop(index);
     json(&json!({}))
 }

@@ -47,8 +47,10 @@ impl DataDir {
             _ => Ok(()),
         };
         check()?;
+
         fs::create_dir_all(path).with_context(|| format!("data directory {} cannot be made", path.display()))?;
         restrict_to_owner(path)?;
+
         let lock_path = path.join("LOCK");
         let mut lock = OpenOptions::new()
             .read(true)
@@ -63,12 +65,15 @@ impl DataDir {
             let _ = lock.read_to_string(&mut owner);
             bail!("data directory {} is in use by another flaredb process (pid {})", path.display(), owner.trim());
         }
+
         // Check the directory's cluster version again under the lock: the process that held the lock may have raised it
         // meanwhile.
         check()?;
+
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));
         written.with_context(|| format!("data directory {} is not writable", path.display()))?;
+
         let data_dir = DataDir { path: path.to_owned(), _lock: lock };
         let is_intact = fs::read_to_string(path.join(VERSION)).is_ok_and(|text| parse_version(&text).is_some());
         if let Some(version) = data_dir.version()?.filter(|_| !is_intact) {
@@ -123,6 +128,7 @@ fn replace_file(directory: &Path, name: &str, contents: &[u8]) -> anyhow::Result
     let replace = || {
         let mut file = File::create(&new)?;
         file.write_all(contents)?;
+        // Sync before the rename, so that a crash leaves either the old file or the whole new one.
         file.sync_all()?;
         fs::rename(&new, &path)?;
         sync_directory(directory)

@@ -67,11 +67,13 @@ impl DataDir {
         if !marker.exists() {
             return Ok(());
         }
+
         let identity = read_identity(&self.path)
             .with_context(|| format!("{} marks a store whose identity is unknown", marker.display()))?;
         // After a crash, the identity may be that of the successor already.
         let successor = node::replacement::successor(identity);
         let folder = self.path.join(QUARANTINE).join(successor.predecessors.last().unwrap_or(&0).to_string());
+
         let move_files = || {
             fs::create_dir_all(&folder)?;
             for name in STORE_FILES.into_iter().filter(|name| self.path.join(name).exists()) {
@@ -81,6 +83,8 @@ impl DataDir {
             [&folder, &self.path.join(QUARANTINE), &self.path].into_iter().try_for_each(|path| sync_directory(path))
         };
         move_files().with_context(|| format!("the damaged store cannot be moved to {}", folder.display()))?;
+
+        // The marker goes last, so that the next start repeats these steps after a crash.
         self.write_identity(&successor)?;
         fs::rename(&marker, folder.join(REASON))
             .and_then(|()| sync_directory(&self.path))
@@ -121,7 +125,10 @@ mod tests {
         let data_dir = DataDir::open(temp.path(), &Build::current()).unwrap();
         data_dir.write_identity(&StoreIdentity { store_id: 3, ..StoreIdentity::default() }).unwrap();
         let folder = temp.path().join("damaged/3");
-        [data_dir.state(), folder.join(LOG)].iter().for_each(|path| fs::create_dir_all(path).unwrap());
+        for path in [data_dir.state(), folder.join(LOG)] {
+            fs::create_dir_all(path).unwrap();
+        }
+
         mark_damaged(temp.path(), "a flipped bit").unwrap();
         data_dir.quarantine_if_marked().unwrap();
         assert!(folder.join(LOG).exists() && folder.join(STATE).exists() && !data_dir.state().exists());
