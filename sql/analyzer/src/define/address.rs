@@ -91,6 +91,7 @@ fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address
         return Err(wrong_type(format!("\"{}\" is an aggregate function", names(&name.objname).join(".")))
             .with_hint("Use DROP AGGREGATE to drop aggregate functions."));
     }
+
     let holder = oids::object_of(oid).and_then(|id| catalog.relation(oids::oid_of_relation(id)));
     if let Some(view) = holder.filter(|view| kind == O::OBJECT_RULE && view.view.is_some()) {
         let name = identifier(&view.name);
@@ -101,6 +102,7 @@ fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address
     if oid == oids::PUBLIC || oids::object_of(oid).or(oids::table_of(oid)).is_some() {
         return Ok(address);
     }
+
     let types = |types: &[u32]| Vec::from_iter(types.iter().map(|oid| definer.analyzer.type_text(*oid))).join(",");
     let description = match address.class {
         PG_TYPE => Some(format!("type {}", types(&[oid]))),
@@ -287,6 +289,7 @@ pub(super) fn target(definer: &mut Definer<'_>, node: &Node) -> Result<Option<u3
         Node::AlterObjectSchemaStmt(alter) => alter.object.as_ref().map(|object| (alter.objectType, object)),
         _ => None,
     };
+
     definer.target = match (node, named) {
         (_, Some((kind @ (O::OBJECT_TYPE | O::OBJECT_DOMAIN), name))) => definer.moved_type(kind, name)?,
         (_, Some((O::OBJECT_DOMCONSTRAINT, Node::List(name)))) => definer.altered_type(name, "a domain", is_domain)?,
@@ -352,6 +355,7 @@ pub(super) fn within(
         _ => None,
     };
     let last = last.unwrap_or_default();
+
     let of_class = |class: u32| definition.rows.iter().filter(move |row| row.address().class == class);
     let named = |class: u32| {
         of_class(class).find(|row| row.qualified_name().1 == last).or(of_class(class).next()).map(Row::address)
@@ -410,6 +414,7 @@ pub(super) fn name(writer: &Writer<'_>, definition: &Definition, subject: Addres
             writer.qualified(row.namespace, &row.name)?
         ));
     }
+
     let row = found(definition.rows.iter().find(|row| row.address() == subject.whole()))?;
     let qualified = || writer.qualified(row.qualified_name().0, row.qualified_name().1);
     Ok(match row {

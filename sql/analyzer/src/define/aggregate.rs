@@ -75,6 +75,7 @@ impl<'a> Builder<'a> {
                 self.aggregate.kind = AggregateKind::Hypothetical;
             }
         }
+
         let has = |name: &str| self.option(name).is_some();
         let message = if let Some(name) = ["stype", "sfunc"].into_iter().find(|name| !has(name)) {
             format!("aggregate {name} must be specified")
@@ -105,12 +106,14 @@ impl<'a> Builder<'a> {
             (false, None, Some(Some(Node::List(list)))) => function::add_arguments(definer, &mut self.function, list)?,
             _ => {}
         }
+
         let types = &self.function.input_types;
         let direct = self.aggregate.direct_arguments;
         if self.aggregate.kind != AggregateKind::Normal && ![0, oid::ANY].contains(&self.function.variadic) {
             let message = "a variadic ordered-set aggregate must use VARIADIC type ANY";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let (direct, aggregated) = types.split_at(direct.min(types.len()));
         let is_unmatched = !aggregated.is_empty() && (self.function.variadic != 0 || !direct.ends_with(aggregated));
         if self.aggregate.kind == AggregateKind::Hypothetical && is_unmatched {
@@ -124,30 +127,27 @@ impl<'a> Builder<'a> {
     /// Resolves a support function as a call with these types would, and returns it with the type of its result.
     fn support(&self, definer: &Definer<'_>, option: &DefElem, types: &[u32]) -> Result<(Arc<Function>, u32)> {
         let parts = options::dotted_name(option)?;
-        let (found, result, declared) =
+        let (function, result, declared) =
             definer.analyzer.support_function(&parts, types).map_err(|error| error.with_position(None))?;
         let signature = |types: &[u32]| definer.signature(&parts, types);
-        if found.kind != FunctionKind::Function {
+        let is_coercible = |(from, to): (&u32, &u32)| from == to || definer.analyzer.is_binary_coercible(*from, *to);
+        if function.kind != FunctionKind::Function {
             Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {} does not exist", signature(types))))
-        } else if found.returns_set {
+        } else if function.returns_set {
             Err(mismatch(format!("function {} returns a set", signature(types))))
         } else if self.function.variadic == oid::ANY
             && types.len() > 1
             && types.last() == Some(&oid::ANY)
-            && found.variadic != oid::ANY
+            && function.variadic != oid::ANY
         {
             Err(mismatch(format!(
                 "function {} must accept VARIADIC ANY to be used in this aggregate",
                 signature(types)
             )))
-        } else if !types
-            .iter()
-            .zip(&declared)
-            .all(|(from, to)| from == to || definer.analyzer.is_binary_coercible(*from, *to))
-        {
+        } else if !types.iter().zip(&declared).all(is_coercible) {
             Err(mismatch(format!("function {} requires run-time type coercion", signature(&declared))))
         } else {
-            Ok((found, result))
+            Ok((function, result))
         }
     }
 
@@ -159,13 +159,13 @@ impl<'a> Builder<'a> {
         types: &[u32],
         result: u32,
     ) -> Result<Arc<Function>> {
-        let (found, actual) = self.support(definer, option, types)?;
+        let (function, actual) = self.support(definer, option, types)?;
         if actual != result {
             let name = options::dotted_name(option)?.join(".");
             let result = definer.analyzer.type_text(result);
             return Err(mismatch(format!("return type of {noun} function {name} is not {result}")));
         }
-        Ok(found)
+        Ok(function)
     }
 
     /// Reads the state of the plain implementation, or with the prefix `m` that of the moving one.
@@ -180,6 +180,7 @@ impl<'a> Builder<'a> {
                 definer.analyzer.type_text(state_type)
             )));
         }
+
         let initial = option("initcond").map(options::text).transpose()?;
         if let Some(text) = initial.as_ref().filter(|_| !is_pseudo && !definer.is_loading()) {
             Runtime::for_analysis(definer.analyzer.session, definer.catalog()).input(state_type, text, -1)?;
@@ -190,6 +191,7 @@ impl<'a> Builder<'a> {
             &self.function.input_types,
             "cannot determine transition data type",
         )?;
+
         let final_modify = match option("finalfunc_modify").map(options::text).transpose()? {
             None if self.aggregate.kind == AggregateKind::Normal => b'r',
             None => b'w',
@@ -208,6 +210,7 @@ impl<'a> Builder<'a> {
         // If all arguments of an ordered-set aggregate are direct, the last one is VARIADIC, and is aggregated too.
         let aggregated = &inputs[self.aggregate.direct_arguments.min(inputs.len().saturating_sub(1))..];
         let types = [&[state.state_type], aggregated].concat();
+
         let Some(option) = self.option(&format!("{prefix}sfunc")) else { return Ok(()) };
         let forward = self.returning(definer, (option, "transition"), &types, state.state_type)?;
         let starts_with_input = inputs
@@ -218,6 +221,7 @@ impl<'a> Builder<'a> {
                 "must not omit initial value when transition function is strict and transition type is not compatible with input type",
             ));
         }
+
         state.function = forward.oid;
         if let Some(option) = self.option(&format!("{prefix}invfunc")) {
             let inverse = self.returning(definer, (option, "inverse transition"), &types, state.state_type)?;
@@ -256,6 +260,7 @@ impl<'a> Builder<'a> {
             }
             self.aggregate.combine = combine.oid;
         }
+
         if let Some((serial, deserial)) = self.option("serialfunc").zip(self.option("deserialfunc")) {
             self.aggregate.serialize =
                 self.returning(definer, (serial, "serialization"), &[oid::INTERNAL], oid::BYTEA)?.oid;
@@ -281,15 +286,19 @@ impl<'a> Builder<'a> {
             }
             _ => {}
         }
+
         let mut moving = self.state(definer, "m")?;
         self.add_transition(definer, "", &mut plain)?;
-        moving.iter_mut().try_for_each(|moving| self.add_transition(definer, "m", moving))?;
+        if let Some(moving) = &mut moving {
+            self.add_transition(definer, "m", moving)?;
+        }
         self.function.result = self.add_final(definer, "", &mut plain)?;
         self.aggregate.plain = plain;
         self.add_partial(definer)?;
         if !definer.is_loading() {
             function::check_results(definer, &self.function)?;
         }
+
         if let Some(moving) = &mut moving
             && let result = self.add_final(definer, "m", moving)?
             && result != self.function.result
@@ -300,6 +309,7 @@ impl<'a> Builder<'a> {
             )));
         }
         self.aggregate.moving = moving;
+
         if let Some(option) = self.option("sortop") {
             let [ty] = self.function.input_types[..] else {
                 return Err(invalid_function("sort operator can only be specified for single-argument aggregates"));
@@ -324,22 +334,28 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         options: FunctionOptions { cost: 1.0, ..FunctionOptions::default() },
         ..Function::default()
     };
+
     let mut builder = Builder { options: &create.definition, function, aggregate: Aggregate::default() };
     if let Some(Some(Node::Integer(direct @ 0..))) = create.args.get(1) {
         builder.aggregate.kind = AggregateKind::OrderedSet;
         builder.aggregate.direct_arguments = *direct as usize;
     }
+
     builder.check_options(definer)?;
     builder.add_arguments(definer, create)?;
     if let Some(option) = builder.option("parallel") {
         builder.function.options.parallel = function::parallel_code(option)?;
     }
     builder.add_functions(definer)?;
+
     let Builder { mut function, aggregate, .. } = builder;
     let mut definition = function::claim(definer, &mut function, create.replace)?;
-    if let Some(old) = (definition.id != definer.id).then(|| definer.catalog().aggregate(function.oid)).flatten() {
+    if definition.id != definer.id
+        && let Some(old) = definer.catalog().aggregate(function.oid)
+    {
         check_replacement(&function.name, &old, &aggregate)?;
     }
+
     let oid = function.oid;
     definition.push(function);
     definition.push(Aggregate { oid, ..aggregate });
@@ -388,12 +404,17 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, function: &Function, ag
         functions.extend(roles.map(|(option, oid)| (format!("{prefix}{option}"), oid)));
         writer.uses(address, PG_TYPE, [state.state_type]);
         clauses.push(format!("{prefix}stype = {}", writer.type_name(state.state_type)?));
-        clauses.extend((state.state_size != 0).then(|| format!("{prefix}sspace = {}", state.state_size)));
+        if state.state_size != 0 {
+            clauses.push(format!("{prefix}sspace = {}", state.state_size));
+        }
         clauses.extend(state.initial.iter().map(|text| format!("{prefix}initcond = {}", literal(text))));
-        clauses.extend(state.final_extra.then(|| format!("{prefix}finalfunc_extra")));
+        if state.final_extra {
+            clauses.push(format!("{prefix}finalfunc_extra"));
+        }
         let modify = MODIFY.iter().filter(|(_, code)| *code == state.final_modify);
         clauses.extend(modify.map(|(word, _)| format!("{prefix}finalfunc_modify = {word}")));
     }
+
     for (option, oid) in functions.into_iter().filter(|(_, oid)| *oid != 0) {
         writer.uses(address, PG_PROC, [oid]);
         let name = if pg::oids::object_of(oid).is_some() {
@@ -403,12 +424,16 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, function: &Function, ag
         };
         clauses.push(format!("{option} = {name}"));
     }
+
     if aggregate.sort_operator != 0 {
         writer.uses(address, PG_OPERATOR, [aggregate.sort_operator]);
         clauses.push(format!("sortop = OPERATOR({})", writer.operator_name(aggregate.sort_operator)?));
     }
-    clauses.extend((aggregate.kind == AggregateKind::Hypothetical).then(|| "hypothetical".to_owned()));
+    if aggregate.kind == AggregateKind::Hypothetical {
+        clauses.push("hypothetical".to_owned());
+    }
     clauses.push(format!("parallel = {}", function::parallel_word(function.options.parallel)));
+
     writer.push(format!(
         "CREATE AGGREGATE {name}({}) ({})",
         arguments(writer, function, aggregate)?,

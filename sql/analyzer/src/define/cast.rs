@@ -43,10 +43,12 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateCastStmt) -> Resu
         None if create.inout => CastMethod::InOut,
         None => CastMethod::Binary,
     };
+
     let cast = Cast { oid: definer.first_oid(), source, target, context, method };
     if !definer.is_loading() {
         check(definer, &cast)?;
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push(cast);
     Ok(definition)
@@ -64,6 +66,7 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     if let Some((side, _)) = side(b'd') {
         definer.notice(wrong_type(format!("cast will be ignored because the {side} data type is a domain")));
     }
+
     let exists = catalog.cast(cast.source, cast.target).is_some();
     let mut takes_modifier = false;
     match cast.method {
@@ -75,6 +78,7 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
         CastMethod::Binary if !exists => check_binary(&source, &target)?,
         _ => {}
     }
+
     if cast.source == cast.target && !takes_modifier {
         return Err(invalid_object("source data type and target data type are the same"));
     }
@@ -84,18 +88,18 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     if takes_modifier {
         return Err(not_yet("a cast function that takes a type modifier"));
     }
+
     // PostgreSQL also calls such a cast from `to_json` and the other functions that build JSON.
     let is_scalar = object_of(cast.source).is_some() && !source.is_row() && source.domain().is_none();
     if matches!(cast.method, CastMethod::Function(_)) && cast.target == oid::JSON && is_scalar {
-        Err(not_yet("a cast function from a user-defined scalar type to json"))
-    } else {
-        Ok(())
+        return Err(not_yet("a cast function from a user-defined scalar type to json"));
     }
+    Ok(())
 }
 
 fn check_function(definer: &Definer<'_>, cast: &Cast, function: &Function) -> Result<()> {
     let fits = |from: u32, to: u32| from == to || definer.analyzer.is_binary_coercible(from, to);
-    Err(invalid_object(match function.input_types[..] {
+    let message = match function.input_types[..] {
         [] | [_, _, _, _, ..] => "cast function must take one to three arguments",
         [first, ..] if !fits(cast.source, first) => {
             "argument of cast function must match or be binary-coercible from source data type"
@@ -108,7 +112,8 @@ fn check_function(definer: &Definer<'_>, cast: &Cast, function: &Function) -> Re
         _ if function.kind != FunctionKind::Function => "cast function must be a normal function",
         _ if function.returns_set => "cast function must not return a set",
         _ => return Ok(()),
-    }))
+    };
+    Err(invalid_object(message))
 }
 
 /// Validates a cast WITHOUT FUNCTION. Fails with 0A000 unless the values of both types are held as their text.
@@ -137,6 +142,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     let types = [cast.source, cast.target];
     writer.stored.object.kind = ObjectKind::Cast;
     writer.uses(address, PG_TYPE, types);
+
     let method = match cast.method {
         CastMethod::Binary => "WITHOUT FUNCTION".to_owned(),
         CastMethod::InOut => "WITH INOUT".to_owned(),
@@ -149,6 +155,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
             format!("WITH FUNCTION {}", writer.function_signature(oid)?)
         }
     };
+
     let context = match cast.context {
         CoercionContext::Implicit => " AS IMPLICIT",
         CoercionContext::Assignment => " AS ASSIGNMENT",

@@ -30,6 +30,7 @@ fn check_options(list: &List) -> Result<()> {
             return Err(options::conflicting(option));
         }
     }
+
     let has = |names: &[&str]| options::last(list, names).is_some();
     let detail = match () {
         _ if has(&["locale"]) && has(&["lc_collate", "lc_ctype"]) => {
@@ -49,6 +50,7 @@ fn read(list: &List) -> Result<CollationDefinition> {
     let name = text("provider")?.unwrap_or_else(|| "libc".to_owned());
     let provider = LocaleProvider::named(&name)
         .ok_or_else(|| invalid_object(format!("unrecognized collation provider: {name}")))?;
+
     let missing = |name: &str| Err(invalid_object(format!("parameter \"{name}\" must be specified")));
     let locale = match (text("locale")?, provider, text("lc_collate")?, text("lc_ctype")?) {
         (Some(locale), ..) => locale,
@@ -58,6 +60,7 @@ fn read(list: &List) -> Result<CollationDefinition> {
         (_, _, Some(collate), Some(ctype)) if collate == ctype => collate,
         _ => return Err(not_yet("a collation with different LC_COLLATE and LC_CTYPE")),
     };
+
     if !is_deterministic && provider != LocaleProvider::Icu {
         return Err(Error::new(
             SqlState::FEATURE_NOT_SUPPORTED,
@@ -79,6 +82,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         }
         None => read(&create.definition)?,
     };
+
     let oid = definer.first_oid();
     let mut definition = Definition::new(definer.id);
     let rules = collation::Collation::new(oid, &locale)?;
@@ -86,6 +90,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         let error = duplicate(format!("collation \"{name}\" already exists"));
         return definer.skip_if(create.if_not_exists, error).map(|()| Definition::default());
     }
+
     if let Some(tag) = locale.standard_form().filter(|_| original.is_none()) {
         let message = format!("using standard form \"{tag}\" for ICU locale \"{}\"", locale.locale);
         definer.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice());
@@ -105,6 +110,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     let row = found(definition.first::<Collation>())?;
     let name = writer.identify(ObjectKind::Collation, row.namespace, &row.name)?;
     writer.uses(Address::new(PG_COLLATION, row.oid), PG_NAMESPACE, [row.namespace]);
+
     let CollationDefinition { provider, locale, is_deterministic } = found(row.definition.as_ref())?;
     let provider = provider.name();
     let locale = literal(locale);

@@ -175,6 +175,7 @@ impl<'a> Definer<'a> {
             let message = format!("{other} already exists in schema \"{}\"", self.schema_name(new_namespace));
             return Err(Error::new(state, message));
         }
+
         *namespace = new_namespace;
         *name = new_name;
         Ok(())

@@ -58,13 +58,14 @@ pub(super) fn check_polymorphic(definer: &Definer<'_>, result: u32, inputs: &[u3
     if inputs.iter().any(|input| family.contains(input)) {
         return Ok(());
     }
-    let mut wanted = Vec::from_iter(family.iter().map(|oid| definer.analyzer.type_text(*oid)));
-    let last = wanted.pop().unwrap_or_default();
+
+    let mut choices = Vec::from_iter(family.iter().map(|oid| definer.analyzer.type_text(*oid)));
+    let last = choices.pop().unwrap_or_default();
     let comma = if family.len() > 2 { "," } else { "" };
     let result = definer.analyzer.type_text(result);
-    let wanted = wanted.join(", ");
+    let choices = choices.join(", ");
     Err(invalid_function(message).with_detail(format!(
-        "A result of type {result} requires at least one input of type {wanted}{comma} or {last}."
+        "A result of type {result} requires at least one input of type {choices}{comma} or {last}."
     )))
 }
 
@@ -99,6 +100,7 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWit
     let types = type_names(&name.objargs).map(|name| definer.type_oid(name)).collect::<Result<Vec<_>>>()?;
     let is_procedure = kind == ObjectType::OBJECT_PROCEDURE;
     let is_routine = kind == ObjectType::OBJECT_ROUTINE;
+
     // A procedure may be named with its OUT arguments, unless the modes are given.
     let lists_all =
         (is_procedure || is_routine) && parameters(&name.objfuncargs).all(|one| one.mode == Mode::FUNC_PARAM_DEFAULT);
@@ -110,6 +112,7 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWit
             row.input_types == types || lists_all && row.arguments.iter().map(|one| one.ty).eq(types.iter().copied())
         }
     });
+
     let noun = noun(kind);
     let dotted = parts.join(".");
     let is_star = kind == ObjectType::OBJECT_AGGREGATE && types.is_empty();
@@ -160,6 +163,7 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
             Mode::FUNC_PARAM_TABLE => ArgumentMode::Table,
             _ => ArgumentMode::In,
         };
+
         let is_procedure = function.kind == FunctionKind::Procedure;
         let has_default = function.default_count() > 0;
         // An input and a pure output may have the same name.
@@ -193,6 +197,7 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
         if !name.is_empty() && function.arguments.iter().any(is_namesake) {
             return invalid(&format!("parameter name \"{name}\" used more than once"));
         }
+
         let default = match &parameter.defexpr {
             Some(_) if !mode.is_input() => return invalid("only input parameters can have default values"),
             Some(node) if definer.is_loading() => Some(definer.unbound(node)),
@@ -210,9 +215,13 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
             }
             None => None,
         };
-        function.input_types.extend(mode.is_input().then_some(ty));
+
+        if mode.is_input() {
+            function.input_types.push(ty);
+        }
         function.arguments.push(Argument { name: name.to_owned(), ty, mode, default });
     }
+
     if function.input_types.len() > MAX_ARGUMENTS {
         let message = format!("functions cannot have more than {MAX_ARGUMENTS} arguments");
         return Err(Error::new(SqlState::TOO_MANY_ARGUMENTS, message));
@@ -337,20 +346,25 @@ fn set_result(definer: &mut Definer<'_>, function: &mut Function, declared: Opti
         [only] if function.kind != FunctionKind::Procedure => Some(only),
         _ => Some(oid::RECORD),
     };
+
     function.result = match (declared, implied) {
         (Some(name), _) => {
             function.returns_set = name.setof;
-            let found = definer.analyzer.find_type_name(name).map_err(|error| error.with_position(None))?;
-            found.ok_or_else(|| undefined(format!("type \"{}\" does not exist", written_type(name))))?
+            let ty = definer.analyzer.find_type_name(name).map_err(|error| error.with_position(None))?;
+            ty.ok_or_else(|| undefined(format!("type \"{}\" does not exist", written_type(name))))?
         }
         (None, Some(implied)) => implied,
         (None, None) if function.kind == FunctionKind::Procedure => oid::VOID,
         (None, None) => return Err(invalid_function("function result type must be specified")),
     };
-    implied.filter(|implied| *implied != function.result).map_or(Ok(()), |implied| {
+
+    if let Some(implied) = implied
+        && implied != function.result
+    {
         let name = definer.analyzer.type_text(implied);
-        Err(invalid_function(format!("function result type must be {name} because of OUT parameters")))
-    })
+        return Err(invalid_function(format!("function result type must be {name} because of OUT parameters")));
+    }
+    Ok(())
 }
 
 fn set_body(definer: &mut Definer<'_>, function: &mut Function, create: &CreateFunctionStmt) -> Result<()> {
@@ -418,6 +432,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> 
     if !definer.is_loading() {
         check_options(&function, &create.options)?;
     }
+
     function.options.cost = 0.0;
     apply_options(definer, &mut function, &create.options)?;
     function.language = language(create)?;
@@ -425,6 +440,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> 
     set_result(definer, &mut function, create.returnType.as_deref())?;
     set_body(definer, &mut function, create)?;
     check_rows(&function)?;
+
     if function.options.cost == 0.0 {
         function.options.cost = if matches!(function.language, INTERNAL | oids::C) { 1.0 } else { 100.0 };
     }
@@ -433,6 +449,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> 
     }
     function.options.path =
         definer.stored.map_or(&definer.analyzer.session.schemas[..], |stored| stored.creation_path).to_vec();
+
     let mut definition = claim(definer, &mut function, create.replace)?;
     definition.push(function.clone());
     if function.language == oids::C && function.input_types.first() == Some(&oid::REGDICTIONARY) {
@@ -459,6 +476,7 @@ pub(super) fn claim(definer: &Definer<'_>, function: &mut Function, replaces: bo
         return Err(Error::new(SqlState::DUPLICATE_FUNCTION, message));
     }
     check_replacement(definer, &old, function)?;
+
     let mut definition = definer.definition(old.oid, "CREATE OR REPLACE of a built-in function")?;
     if definition.first::<Type>().is_some() {
         return Err(not_yet("CREATE OR REPLACE of the constructor of a range type"));
@@ -483,6 +501,7 @@ fn check_replacement(definer: &Definer<'_>, old: &Function, new: &Function) -> R
     if old.kind != new.kind {
         return Err(wrong_type("cannot change routine kind").with_detail(format!("\"{}\" is {description}.", old.name)));
     }
+
     let columns = |function: &Function| {
         let name = |at: usize, name: &str| if name.is_empty() { format!("column{}", at + 1) } else { name.to_owned() };
         Vec::from_iter(function.outputs().enumerate().map(|(at, argument)| (name(at, &argument.name), argument.ty)))
@@ -501,6 +520,7 @@ fn check_replacement(definer: &Definer<'_>, old: &Function, new: &Function) -> R
     let is_retyped = |(old, new): (&Argument, &Argument)| {
         is_polymorphic(old.ty) && old.default.is_some() && default_type(old) != default_type(new)
     };
+
     let error = if (old.result, old.returns_set) != (new.result, new.returns_set) {
         invalid_function(match old.kind {
             FunctionKind::Procedure => "cannot change whether a procedure has output parameters",
@@ -518,6 +538,7 @@ fn check_replacement(definer: &Definer<'_>, old: &Function, new: &Function) -> R
     } else {
         return Ok(());
     };
+
     let name = Deparser::display(definer.catalog(), definer.analyzer.session, false).function_name(old.oid)?;
     let types = Vec::from_iter(old.input_types.iter().map(|oid| definer.analyzer.type_text(*oid)));
     Err(error.with_hint(format!("Use DROP {keyword} {name}({}) first.", types.join(","))))
@@ -567,6 +588,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             },
         );
     };
+
     if !definer.is_loading() {
         if function.kind == FunctionKind::Aggregate {
             let name = names(&required(alter.func.as_deref())?.objname).join(".");
@@ -574,6 +596,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
         }
         check_options(function, &alter.actions)?;
     }
+
     apply_options(definer, function, &alter.actions)?;
     check_rows(function)
 }
@@ -601,13 +624,21 @@ fn option_clauses(writer: &Writer<'_>, function: &Function) -> Result<Vec<String
         (options.is_leakproof, "LEAKPROOF"),
     ];
     let mut clauses = Vec::from_iter(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word.to_owned()));
+
+    if options.parallel != b'u' {
+        clauses.push(format!("PARALLEL {}", parallel_word(options.parallel)));
+    }
     let default_cost = if matches!(function.language, INTERNAL | oids::C) { 1.0 } else { 100.0 };
-    clauses.extend((options.parallel != b'u').then(|| format!("PARALLEL {}", parallel_word(options.parallel))));
-    clauses.extend((options.cost != default_cost).then(|| format!("COST {}", options.cost)));
-    clauses.extend((function.returns_set && options.rows != 1000.0).then(|| format!("ROWS {}", options.rows)));
+    if options.cost != default_cost {
+        clauses.push(format!("COST {}", options.cost));
+    }
+    if function.returns_set && options.rows != 1000.0 {
+        clauses.push(format!("ROWS {}", options.rows));
+    }
     if options.support != 0 {
         clauses.push(format!("SUPPORT {}", writer.function_name(options.support)?));
     }
+
     for (name, value) in options.settings.iter().filter_map(|entry| entry.split_once('=')) {
         let mut items = if settings::NAME_LISTS.contains(&name) {
             settings::split_search_path(value)
@@ -629,9 +660,11 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     writer.uses(address, PG_TYPE, function.arguments.iter().map(|argument| argument.ty).chain([function.result]));
     writer.uses(address, PG_PROC, [function.options.support]);
     text_search::add_extension_dependencies(writer, definition);
+
     if let Some(aggregate) = definition.first::<Aggregate>() {
         return aggregate::write(writer, &name, function, aggregate);
     }
+
     let mut arguments = Vec::new();
     let mut columns = Vec::new();
     for argument in &function.arguments {
@@ -643,8 +676,13 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
                 writer.expression(address, default, (Place::FunctionDefault, ExpressionScope::Empty), target)?
             );
         }
-        if argument.mode == ArgumentMode::Table { &mut columns } else { &mut arguments }.push(text);
+        if argument.mode == ArgumentMode::Table {
+            columns.push(text);
+        } else {
+            arguments.push(text);
+        }
     }
+
     let arguments = arguments.join(", ");
     let set = if function.returns_set { "SETOF " } else { "" };
     let mut clauses = vec![match function.kind {
@@ -654,6 +692,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         }
         _ => format!("CREATE FUNCTION {name}({arguments}) RETURNS TABLE({})", columns.join(", ")),
     }];
+
     clauses.push(format!("LANGUAGE {}", language_name(function)));
     clauses.extend(option_clauses(writer, function)?);
     clauses.push(match (&function.sql_body, &function.options.library) {
@@ -672,6 +711,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         (None, Some(library)) => format!("AS {}, {}", literal(library), literal(&function.source)),
         (None, None) => format!("AS {}", literal(&function.source)),
     });
+
     writer.push(clauses.join(" "));
     Ok(())
 }

@@ -75,6 +75,7 @@ pub fn load(catalog: &Arc<dyn Catalog>, object: &StoredObject<'_>) -> Result<Def
         statements.extend(parse(text).map_err(|error| error.with_position(None))?);
     }
     let Some((first, rest)) = statements.split_first() else { return Ok(Definition::new(object.id)) };
+
     let session = SessionSnapshot { schemas: object.path.to_vec(), ..SessionSnapshot::default() };
     let mut definer = Definer::new(Analyzer::new(catalog, &session), first, object.id, Some(object));
     let mut definition = create(&mut definer, first.node()).map_err(|error| error.with_position(None))?;
@@ -82,8 +83,9 @@ pub fn load(catalog: &Arc<dyn Catalog>, object: &StoredObject<'_>) -> Result<Def
         definer.parsed = parsed;
         match parsed.node() {
             Node::CommentStmt(comment) => {
-                let subject = address::within(&mut definer, &definition, comment)?;
-                subject.into_iter().for_each(|subject| definition.set_comment(subject, comment.comment.as_deref()));
+                if let Some(subject) = address::within(&mut definer, &definition, comment)? {
+                    definition.set_comment(subject, comment.comment.as_deref());
+                }
             }
             Node::DefineStmt(create) if object.kind == ObjectKind::Operator => {
                 operator::add(&mut definer, &mut definition, create)?;
@@ -91,6 +93,7 @@ pub fn load(catalog: &Arc<dyn Catalog>, object: &StoredObject<'_>) -> Result<Def
             node => alter(&mut definer, &mut definition, node).map_err(|error| error.with_position(None))?,
         }
     }
+
     types::range::settle(&definer, &mut definition)?;
     Ok(definition)
 }
@@ -105,6 +108,7 @@ pub fn run(
     if id + 1 >= oids::INLINE_CODE {
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
     }
+
     let mut definer = Definer::new(Analyzer::new(catalog, session), parsed, id, None);
     let definition = match parsed.node() {
         Node::CommentStmt(comment) => {
@@ -123,8 +127,11 @@ pub fn run(
             None => Definition::default(),
         },
     };
+
     let mut definitions = std::mem::take(&mut definer.others);
-    definitions.extend(Some(definition).filter(|definition| definition.id != 0));
+    if definition.id != 0 {
+        definitions.push(definition);
+    }
     Ok(Outcome { definitions, notices: definer.analyzer.take_notices() })
 }
 
@@ -177,6 +184,7 @@ fn class_of(definition: &Definition) -> u32 {
     if !definition.all::<Relation>().all(is_composite) {
         return PG_CLASS;
     }
+
     let classes = [
         PG_NAMESPACE,
         PG_TYPE,
@@ -222,6 +230,7 @@ pub fn store(definition: &Definition, old: &Arc<dyn Catalog>, new: &Arc<dyn Cata
         PG_TS_CONFIG | PG_TS_DICT => text_search::write(&mut writer, definition),
         _ => relation::write(&mut writer, definition),
     }?;
+
     for comment in definition.all::<Comment>() {
         let name = match class {
             PG_CLASS => relation::name(&writer, definition, comment.subject)?,
@@ -243,6 +252,7 @@ pub fn without_part(definition: &Definition, part: Address) -> Definition {
     definition.set_comment(part, None);
     definition.retain::<FamilyOperator>(|row| Address::new(PG_AMOP, row.oid) != part);
     definition.retain::<FamilyFunction>(|row| Address::new(PG_AMPROC, row.oid) != part);
+
     for row in definition.all_mut::<Relation>().filter(|_| part.class == PG_CLASS) {
         row.columns.retain(|column| u32::try_from(column.number) != Ok(part.column));
     }

@@ -66,17 +66,20 @@ pub fn operators(catalog: &Arc<dyn Catalog>) -> Vec<Operator> {
 /// Returns the objects that change when an operator is dropped: its own, and those that link to it. One that is left
 /// without operators other than shells has no rows.
 pub fn without_operator(catalog: &Arc<dyn Catalog>, oid: u32) -> Vec<Definition> {
-    let Some(own) = catalog.definition(oid) else { return Vec::new() };
-    let is_emptied = own.all::<Operator>().all(|row| row.oid == oid || row.function == 0);
-    let is_gone = |other: u32| other == oid || is_emptied && object_of(other) == Some(own.id);
+    let Some(owner) = catalog.definition(oid) else { return Vec::new() };
+    let is_emptied = owner.all::<Operator>().all(|row| row.oid == oid || row.function == 0);
+    let is_gone = |other: u32| other == oid || is_emptied && object_of(other) == Some(owner.id);
     let is_affected = |row: &Arc<Operator>| [row.oid, row.commutator, row.negator].into_iter().any(is_gone);
     let affected = catalog.definitions(Key::All(PG_OPERATOR)).into_iter().filter(|other| other.all().any(is_affected));
+
     let change = |mut definition: Definition| {
         definition.rows.retain(|row| !is_gone(row.address().oid));
         for row in definition.all_mut::<Operator>() {
-            LINKS
-                .into_iter()
-                .for_each(|link| link.set(row, Some(link.get(row)).filter(|other| !is_gone(*other)).unwrap_or(0)));
+            for link in LINKS {
+                if is_gone(link.get(row)) {
+                    link.set(row, 0);
+                }
+            }
         }
         definition
     };
@@ -135,6 +138,7 @@ fn estimator(definer: &Definer<'_>, option: &DefElem, is_join: bool) -> Result<u
     if option.arg.is_none() {
         return Ok(0);
     }
+
     let parts = options::dotted_name(option)?;
     let common = [oid::INTERNAL, oid::OID, oid::INTERNAL];
     let (noun, rest) =
@@ -170,6 +174,7 @@ fn read(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Operator> {
     let (schema, name) = definer.analyzer.split_name(&names(&create.defnames))?;
     let mut operator =
         Operator { name: name.to_owned(), namespace: namespace(definer, schema)?, ..Operator::default() };
+
     let list = &create.definition;
     for (name, option) in options::all(list) {
         match name {
@@ -183,6 +188,7 @@ fn read(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Operator> {
             _ => definer.notice(syntax(format!("operator attribute \"{name}\" not recognized"))),
         }
     }
+
     let function = options::last(list, &["function", "procedure"])
         .ok_or_else(|| invalid_function("operator function must be specified"))?;
     for (name, slot) in [("leftarg", &mut operator.left), ("rightarg", &mut operator.right)] {
@@ -199,11 +205,13 @@ fn read(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Operator> {
         [0, right] => vec![right],
         both => both.to_vec(),
     };
+
     let function = definer.exact_function(&options::dotted_name(function)?, &types)?;
     operator.function = function.oid;
     operator.result = function.result;
     operator.restrict = options::last(list, &["restrict"]).map_or(Ok(0), |option| estimator(definer, option, false))?;
     operator.join = options::last(list, &["join"]).map_or(Ok(0), |option| estimator(definer, option, true))?;
+
     check_symbol(name)?;
     check_properties(&operator, list)?;
     Ok(operator)
@@ -216,14 +224,19 @@ fn namespace(definer: &Definer<'_>, schema: Option<&str>) -> Result<u32> {
 
 pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
     let operator = read(definer, create)?;
-    let existing = || definer.catalog().operator_for(operator.namespace, &operator.name, operator.left, operator.right);
-    let mut definition = match (!definer.is_loading()).then(existing).flatten() {
+    let existing = if definer.is_loading() {
+        None
+    } else {
+        definer.catalog().operator_for(operator.namespace, &operator.name, operator.left, operator.right)
+    };
+    let mut definition = match existing {
         Some(shell) if shell.function == 0 => definer.definition(shell.oid, "a change of a built-in operator")?,
         Some(_) => {
             return Err(Error::new(SqlState::DUPLICATE_FUNCTION, format!("operator {} already exists", operator.name)));
         }
         None => Definition::new(definer.id),
     };
+
     insert(definer, &mut definition, operator, &create.definition)?;
     Ok(definition)
 }
@@ -253,15 +266,16 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
         let parts = options::dotted_name(option)?;
         let operands = link.operands(&operator);
         let outside = |namespace: u32, name: &str| {
-            let found = definer.catalog().operator_for(namespace, name, operands[0], operands[1]);
-            found.filter(|row| !definer.is_loading() || object_of(row.oid).is_none_or(|id| id < definition.id))
+            let operator = definer.catalog().operator_for(namespace, name, operands[0], operands[1]);
+            operator.filter(|row| !definer.is_loading() || object_of(row.oid).is_none_or(|id| id < definition.id))
         };
-        let found = definer.search(&parts, |namespace, name| {
+        let existing = definer.search(&parts, |namespace, name| {
             own_operator(definition, namespace, name, operands).or_else(|| outside(namespace, name))
         })?;
+
         let (schema, name) = definer.analyzer.split_name(&parts)?;
-        let partner = match found {
-            Some(found) => Some(found.oid).filter(|oid| shell.as_ref().is_none_or(|shell| shell.oid != *oid)),
+        let partner = match existing {
+            Some(existing) => Some(existing.oid).filter(|oid| shell.as_ref().is_none_or(|shell| shell.oid != *oid)),
             None if (namespace(definer, schema)?, name) == operator.qualified_name()
                 && operands == [operator.left, operator.right] =>
             {
@@ -277,18 +291,23 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
                 Some(oid)
             }
         };
+
         if partner.is_none() && link == Link::Negator {
             return Err(invalid_function("operator cannot be its own negator"));
         }
         partners.push((link, partner));
     }
+
     let oid = shell.as_ref().map_or_else(|| next_oid(definition), |shell| shell.oid);
     operator.oid = oid;
     // The rows are kept in the order of their definition, in which their statements give the same oids again.
     definition.retain::<Operator>(|row| row.oid != oid);
     definition.push(operator);
+
     for link in LINKS.into_iter().filter(|link| partners.iter().all(|(other, _)| other != link)) {
-        definition.all_mut::<Operator>().filter(|row| link.get(row) == oid).for_each(|row| link.set(row, 0));
+        for row in definition.all_mut::<Operator>().filter(|row| link.get(row) == oid) {
+            link.set(row, 0);
+        }
     }
     partners.into_iter().try_for_each(|(link, partner)| connect(definer, definition, link, oid, partner.unwrap_or(oid)))
 }
@@ -314,8 +333,9 @@ fn connect(definer: &mut Definer<'_>, definition: &mut Definition, link: Link, o
             )));
         }
     }
-    if let Some(own) = definition.get_mut::<Operator>(partner) {
-        link.set(own, oid);
+
+    if let Some(row) = definition.get_mut::<Operator>(partner) {
+        link.set(row, oid);
     } else if let Some(id) = object_of(partner).filter(|id| *id > definition.id && !definer.is_loading()) {
         if definer.others.iter().all(|other| other.id != id) {
             definer.others.push(definer.definition(partner, "a change of a built-in operator")?);
@@ -341,36 +361,28 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
         (true, Node::AlterOperatorStmt(alter)) if let Some(name) = &alter.opername => {
             let operands = operand_types(definer, name)?;
             let symbol = names(&name.objname).pop();
-            found(
-                definition
-                    .all::<Operator>()
-                    .find(|row| Some(&*row.name) == symbol && [row.left, row.right] == operands),
-            )?
-            .oid
+            let is_named = |row: &Operator| Some(&*row.name) == symbol && [row.left, row.right] == operands;
+            found(definition.all::<Operator>().find(|row| is_named(row)))?.oid
         }
         (true, _) => return Ok(()),
         (false, _) => definer.target,
     };
+
     let operator = found(definition.get_mut::<Operator>(oid))?;
     let Node::AlterOperatorStmt(alter) = node else {
-        let left = operator.left;
-        let right = operator.right;
-        (operator.namespace, _) = match definer.moved(node, operator.namespace, &operator.name)? {
-            (namespace, name)
-                if definer
-                    .catalog()
-                    .operator_for(namespace, &name, left, right)
-                    .is_some_and(|other| other.oid != oid) =>
-            {
-                return Err(options::duplicate_key("pg_operator_oprname_l_r_n_index"));
-            }
-            moved => moved,
-        };
+        let (namespace, name) = definer.moved(node, operator.namespace, &operator.name)?;
+        let occupant = definer.catalog().operator_for(namespace, &name, operator.left, operator.right);
+        if occupant.is_some_and(|other| other.oid != oid) {
+            return Err(options::duplicate_key("pg_operator_oprname_l_r_n_index"));
+        }
+        operator.namespace = namespace;
         return Ok(());
     };
+
     let linked =
-        (!definer.is_loading()).then(|| operators(definer.catalog()).into_iter().find(|row| row.oid == oid)).flatten();
+        if definer.is_loading() { None } else { operators(definer.catalog()).into_iter().find(|row| row.oid == oid) };
     let old = linked.unwrap_or_else(|| operator.clone());
+
     let mut partners = Vec::new();
     for (name, option) in options::all(&alter.options) {
         let is_fixed = || {
@@ -400,6 +412,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             _ => {}
         }
     }
+
     check_properties(operator, &alter.options)?;
     partners.into_iter().try_for_each(|(link, partner)| connect(definer, definition, link, oid, partner))
 }
@@ -409,6 +422,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     writer.identify(ObjectKind::Operator, first.namespace, &first.name)?;
     let others = definition.all::<Operator>().filter(|row| row.qualified_name() != first.qualified_name());
     writer.stored.object.others.extend(others.map(|row| row.name.clone()));
+
     for row in definition.all::<Operator>() {
         let address = Address::new(PG_OPERATOR, row.oid);
         writer.uses(address, PG_NAMESPACE, [row.namespace]);
@@ -417,8 +431,9 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         if row.function == 0 {
             continue;
         }
+
         let symbol = |oid: u32| match definition.get::<Operator>(oid) {
-            Some(own) => Ok(format!("{}.{}", writer.schema(own.namespace)?, own.name)),
+            Some(operator) => Ok(format!("{}.{}", writer.schema(operator.namespace)?, operator.name)),
             None => writer.operator_name(oid),
         };
         let mut clauses = Vec::new();
@@ -430,19 +445,28 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         for (option, oid) in [("LEFTARG", row.left), ("RIGHTARG", row.right)].into_iter().filter(|(_, oid)| *oid != 0) {
             clauses.push(format!("{option} = {}", writer.type_name(oid)?));
         }
+
         let links = LINKS
             .into_iter()
             .filter(|link| link.get(row) != 0 && object_of(link.get(row)).is_none_or(|id| id <= definition.id));
         for link in links.clone() {
             clauses.push(format!("{} = OPERATOR({})", link.name(), symbol(link.get(row))?));
         }
-        clauses.extend(row.can_hash.then(|| "HASHES".to_owned()));
-        clauses.extend(row.can_merge.then(|| "MERGES".to_owned()));
+        if row.can_hash {
+            clauses.push("HASHES".to_owned());
+        }
+        if row.can_merge {
+            clauses.push("MERGES".to_owned());
+        }
+
         writer.push(format!("CREATE OPERATOR {} ({})", symbol(row.oid)?, clauses.join(", ")));
+
         // The statement names its partners, so it must follow when one of them moves to another schema.
         for id in links.filter_map(|link| object_of(link.get(row))).filter(|id| *id != definition.id) {
             let objects = &mut writer.stored.object.objects;
-            objects.extend(Some(id).filter(|id| !objects.contains(id)));
+            if !objects.contains(&id) {
+                objects.push(id);
+            }
         }
     }
     Ok(())

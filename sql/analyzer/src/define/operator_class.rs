@@ -201,28 +201,31 @@ impl Members {
     fn check_new(&self, definer: &Definer<'_>, family: u32, name: Option<&str>) -> Result<()> {
         let operators = definer.catalog().family_operators(family);
         let functions = definer.catalog().family_functions(family);
-        let taken = |noun: &str, (left, right, number): (u32, u32, i16), index: &str| match name {
+        let conflict = |noun: &str, (left, right, number): (u32, u32, i16), index: &str| match name {
             Some(name) => duplicate(format!(
                 "{noun} {number}{} already exists in operator family \"{name}\"",
                 pair(definer, left, right)
             )),
             None => duplicate_key(index),
         };
+
         for (at, row) in self.operators.iter().enumerate() {
             let place = (row.left, row.right, row.strategy);
             if operators.iter().any(|other| (other.left, other.right, other.strategy) == place) {
-                return Err(taken("operator", place, "pg_amop_fam_strat_index"));
+                return Err(conflict("operator", place, "pg_amop_fam_strat_index"));
             }
             let mut others = operators.iter().chain(&self.operators[..at]);
             if others.any(|other| (other.operator, other.sort_family == 0) == (row.operator, row.sort_family == 0)) {
                 return Err(duplicate_key("pg_amop_opr_fam_index"));
             }
         }
+
         for place in self.functions.iter().map(|row| (row.left, row.right, row.number)) {
             if functions.iter().any(|other| (other.left, other.right, other.number) == place) {
-                return Err(taken("function", place, "pg_amproc_fam_proc_index"));
+                return Err(conflict("function", place, "pg_amproc_fam_proc_index"));
             }
         }
+
         if operators.len() + functions.len() + self.operators.len() + self.functions.len() > MAX_MEMBERS {
             return Err(Error::new(
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
@@ -242,10 +245,13 @@ impl Members {
         };
         let is_ordered = matches!(method.oid, BTREE | HASH);
         let is_open = method.required.is_empty();
-        self.operators.iter_mut().for_each(|row| row.class = class(row.left, row.right, is_ordered || is_open));
-        self.functions
-            .iter_mut()
-            .for_each(|row| row.class = class(row.left, row.right, is_open || method.required.contains(&row.number)));
+
+        for row in &mut self.operators {
+            row.class = class(row.left, row.right, is_ordered || is_open);
+        }
+        for row in &mut self.functions {
+            row.class = class(row.left, row.right, is_open || method.required.contains(&row.number));
+        }
     }
 
     /// Adds the members whose class `belongs` accepts to a definition, with the next free oids.
@@ -290,6 +296,7 @@ fn read_operator(
     } else {
         find_family(definer, METHODS[0], &names(&item.order_family))?.oid
     };
+
     if row.left == 0 {
         return Err(invalid_object("index operators must be binary"));
     } else if sort_family != 0
@@ -299,6 +306,7 @@ fn read_operator(
     } else if sort_family == 0 && row.result != oid::BOOL {
         return Err(invalid_object("index search operators must return boolean"));
     }
+
     let left = row.left;
     let right = row.right;
     let operator = row.oid;
@@ -410,28 +418,36 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
     let (namespace, name) = definer.creation_name(&names(&create.opclassname))?;
     let method = creation_method(definer, create.amname.as_deref())?;
     let input_type = definer.type_oid(required(create.datatype.as_deref())?)?;
-    let existing = match create.opfamilyname.is_empty() {
-        true if definer.is_loading() => None,
-        true => definer.catalog().operator_family_named(method.oid, namespace, name),
-        false => Some(find_family(definer, method, &names(&create.opfamilyname))?),
+    let existing = if !create.opfamilyname.is_empty() {
+        Some(find_family(definer, method, &names(&create.opfamilyname))?)
+    } else if definer.is_loading() {
+        None
+    } else {
+        definer.catalog().operator_family_named(method.oid, namespace, name)
     };
+
     // A stored statement without FAMILY is from the script of an extension, whose family is in the same object.
     let mut definition = Definition::new(definer.id + u32::from(!definer.is_loading()));
     let own_family = OperatorFamily { oid: definer.first_oid(), name: name.to_owned(), namespace, method: method.oid };
     let family = existing.as_ref().map_or(own_family.oid, |row| row.oid);
     let oid = oids::oid_of_relation(definition.id) + u32::from(definer.is_loading() && existing.is_none());
+
     let mut members = Members::read(definer, &create.items, method, family, Some(input_type))?;
     let key_type = key_type(definer, &create.items, method, input_type)?;
     let name = name.to_owned();
     let is_default = create.isDefault;
     let class = OperatorClass { oid, name, namespace, method: method.oid, family, input_type, key_type, is_default };
+
     if definer.is_loading() {
         members.assign_classes(method, oid, |_| oid);
         definition.push(class);
-        existing.is_none().then(|| definition.push(own_family));
+        if existing.is_none() {
+            definition.push(own_family);
+        }
         members.add_to(&mut definition, |_| true);
         return Ok(definition);
     }
+
     check_class(definer, &class, &written_type(required(create.datatype.as_deref())?))?;
     members.check_new(definer, family, None)?;
     members.assign_classes(
@@ -439,6 +455,7 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
         oid,
         |input| if input == input_type { oid } else { class_for(definer, family, input) },
     );
+
     // The family gets a new version even without new members, so that a concurrent change of its members conflicts.
     let mut of_family = match existing {
         Some(_) => changeable_family(definer, family)?,
@@ -447,6 +464,7 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
     members.add_to(&mut of_family, |class| class == 0);
     definer.others.push(of_family);
     members.add_to_other_classes(definer, oid)?;
+
     definition.push(class);
     members.add_to(&mut definition, |class| class == oid);
     Ok(definition)
@@ -469,15 +487,15 @@ fn check_class(definer: &Definer<'_>, class: &OperatorClass, type_name: &str) ->
         ))
         .with_detail(format!("Operator class \"{}\" already is the default.", other.name)));
     }
+
     let has_equality = definer
         .analyzer
         .default_operator_class(class.input_type, BTREE)
         .is_some_and(|other| object_of(other.oid).is_none());
     if class.method == BTREE || class.method == HASH && !has_equality {
-        Err(not_yet(&format!("a user-defined default {} operator class", method_name(class.method))))
-    } else {
-        Ok(())
+        return Err(not_yet(&format!("a user-defined default {} operator class", method_name(class.method))));
     }
+    Ok(())
 }
 
 fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterOpFamilyStmt) -> Result<()> {
@@ -488,6 +506,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
         Members::read(definer, &alter.items, method, family, None)?.add_to(definition, |_| true);
         return Ok(());
     }
+
     changeable_family(definer, family)?;
     if !alter.isDrop {
         let mut members = Members::read(definer, &alter.items, method, family, None)?;
@@ -496,6 +515,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
         members.add_to(definition, |class| class == 0);
         return members.add_to_other_classes(definer, 0);
     }
+
     let operators = definer.catalog().family_operators(family);
     let functions = definer.catalog().family_functions(family);
     for item in items(&alter.items) {
@@ -504,6 +524,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
             if is_operator { ("operator", method.strategies) } else { ("function", method.functions) };
         let number = item_number(item, noun, highest)?;
         let [left, right] = item_types(definer, item)?.unwrap_or_default();
+
         let member = if is_operator {
             operators
                 .iter()
@@ -515,6 +536,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
                 .find(|row| (row.left, row.right, row.number) == (left, right, number))
                 .map(|row| (row.oid, row.class, row.function))
         };
+
         let message =
             || format!("{noun} {number}{} does not exist in operator family \"{name}\"", pair(definer, left, right));
         let (oid, class, object) = member.ok_or_else(|| undefined(message()))?;
@@ -546,6 +568,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
     if let Node::AlterOpFamilyStmt(alter) = node {
         return alter_members(definer, definition, alter);
     }
+
     if let Some(row) = definition.all_mut::<OperatorClass>().next() {
         let method = row.method;
         return definer.relocate(
@@ -557,6 +580,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             },
         );
     }
+
     let row = found(definition.all_mut::<OperatorFamily>().next())?;
     let method = row.method;
     definer.relocate(node, (&mut row.namespace, &mut row.name), SqlState::DUPLICATE_OBJECT, |namespace, name| {
@@ -580,11 +604,13 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         writer.depend(member, kind, used.iter().copied());
         writer.depend(member, owner_kind, [owner]);
     };
+
     for row in definition.all::<FamilyOperator>() {
         let used = [Address::new(PG_OPERATOR, row.operator), Address::new(PG_OPFAMILY, row.sort_family)];
         depend(writer, Address::new(PG_AMOP, row.oid), (row.family, row.class), &used);
         // The types are named in the statement, which must follow when they are renamed.
         writer.stored.object.objects.extend([row.left, row.right].into_iter().filter_map(object_of));
+
         let order = if row.sort_family == 0 {
             String::new()
         } else {
@@ -594,6 +620,7 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         let types = writer.type_list(&[row.left, row.right])?;
         clauses.push(format!("OPERATOR {} {name} ({types}){order}", row.strategy));
     }
+
     for row in definition.all::<FamilyFunction>() {
         let arguments = found(writer.new.function(row.function))?.input_types.clone();
         let types =
@@ -601,10 +628,12 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         let used = Vec::from_iter(types.chain([Address::new(PG_PROC, row.function)]));
         depend(writer, Address::new(PG_AMPROC, row.oid), (row.family, row.class), &used);
         writer.stored.object.objects.extend(arguments.into_iter().filter_map(object_of));
+
         let types = writer.type_list(&[row.left, row.right])?;
         let name = writer.function_signature(row.function)?;
         clauses.push(format!("FUNCTION {} ({types}) {name}", row.number));
     }
+
     writer.stored.object.objects.sort_unstable();
     writer.stored.object.objects.dedup();
     Ok(clauses)
@@ -615,26 +644,26 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     for row in definition.all::<OperatorFamily>() {
         writer.uses(Address::new(PG_OPFAMILY, row.oid), PG_NAMESPACE, [row.namespace]);
     }
+
     let Some(class) = definition.first::<OperatorClass>() else {
         let row = found(definition.first::<OperatorFamily>())?;
         let name = writer.identify(ObjectKind::OperatorFamily, row.namespace, &row.name)?;
         let family = format!("OPERATOR FAMILY {name} USING {}", method_name(row.method));
         writer.push(format!("CREATE {family}"));
-        writer
-            .stored
-            .statements
-            .extend((!items.is_empty()).then(|| format!("ALTER {family} ADD {}", items.join(", "))));
+        if !items.is_empty() {
+            writer.stored.statements.push(format!("ALTER {family} ADD {}", items.join(", ")));
+        }
         return Ok(());
     };
+
     let name = writer.identify(ObjectKind::OperatorClass, class.namespace, &class.name)?;
     let address = Address::new(PG_OPCLASS, class.oid);
     writer.uses(address, PG_NAMESPACE, [class.namespace]);
     writer.uses(address, PG_TYPE, [class.input_type, class.key_type]);
     writer.depend(address, DependencyKind::Auto, [Address::new(PG_OPFAMILY, class.family)]);
-    items.push(format!(
-        "STORAGE {}",
-        writer.type_name(if class.key_type == 0 { class.input_type } else { class.key_type })?
-    ));
+
+    let storage_type = if class.key_type == 0 { class.input_type } else { class.key_type };
+    items.push(format!("STORAGE {}", writer.type_name(storage_type)?));
     writer.push(format!(
         "CREATE OPERATOR CLASS {name}{} FOR TYPE {} USING {} FAMILY {} AS {}",
         if class.is_default { " DEFAULT" } else { "" },

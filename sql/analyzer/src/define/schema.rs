@@ -32,6 +32,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateSchemaStmt) -> Re
             return definer.skip_if(create.if_not_exists, duplicate_schema(name)).map(|()| Definition::default());
         }
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push(Schema { oid: definer.first_oid(), name: name.to_owned() });
     Ok(definition)
@@ -41,6 +42,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
     if definer.is_loading() {
         return Ok(());
     }
+
     let schema = found(definition.all_mut::<Schema>().next())?;
     let (_, name) = definer.moved(node, 0, &schema.name)?;
     if definer.catalog().schema_named(&name).is_some_and(|_| !pg::aliases::is_alias_schema(&name)) {

@@ -72,6 +72,7 @@ pub(super) fn create_configuration(definer: &mut Definer<'_>, create: &DefineStm
             _ => return Err(syntax(format!("text search configuration parameter \"{name}\" not recognized"))),
         }
     }
+
     let (parser, mappings) = match (parser, original) {
         (Some(_), Some(_)) => return Err(syntax("cannot specify both PARSER and COPY options")),
         (Some(parser), None) => (parser, BTreeMap::new()),
@@ -81,6 +82,7 @@ pub(super) fn create_configuration(definer: &mut Definer<'_>, create: &DefineStm
     if !definer.is_loading() && definer.catalog().text_search_configuration_named(namespace, name).is_some() {
         return Err(name_taken("pg_ts_config", "cfg", (namespace, name)));
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push(TextSearchConfiguration {
         oid: definer.first_oid(),
@@ -102,6 +104,7 @@ pub(super) fn create_dictionary(definer: &mut Definer<'_>, create: &DefineStmt) 
     if !definer.is_loading() && definer.catalog().text_search_dictionary_named(namespace, name).is_some() {
         return Err(name_taken("pg_ts_dict", "dict", (namespace, name)));
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push(TextSearchDictionary {
         oid: definer.first_oid(),
@@ -132,18 +135,20 @@ fn stored_options(
 
 fn check_options(template: &TextSearchTemplate, all: &[(&str, &DefElem)]) -> Result<()> {
     // The noun in messages, and the options with their spellings. The first option may be required.
-    let (noun, known, is_required): (_, &[&str], _) = match template.name.as_str() {
+    let (noun, spellings, is_required): (_, &[&str], _) = match template.name.as_str() {
         _ if object_of(template.oid).is_some() => ("Unaccent", &["Rules"], true),
         "simple" => ("simple dictionary", &["StopWords", "Accept"], false),
         "snowball" => ("Snowball", &["Language", "StopWords"], true),
         name => return Err(not_yet(&format!("a dictionary of the template {name}"))),
     };
+
     for (at, (name, option)) in all.iter().enumerate() {
-        let spelling = known.iter().find(|known| known.to_ascii_lowercase() == *name);
+        let spelling = spellings.iter().find(|spelling| spelling.to_ascii_lowercase() == *name);
         let spelling = spelling.ok_or_else(|| invalid_value(format!("unrecognized {noun} parameter: \"{name}\"")))?;
         if all[..at].iter().any(|(other, _)| other == name) {
             return Err(invalid_value(format!("multiple {spelling} parameters")));
         }
+
         let value = options::text(option)?;
         match *name {
             "accept" => drop(options::boolean(option)?),
@@ -157,11 +162,11 @@ fn check_options(template: &TextSearchTemplate, all: &[(&str, &DefElem)]) -> Res
             _ => {}
         }
     }
-    if is_required && !all.iter().any(|(name, _)| name.eq_ignore_ascii_case(known[0])) {
-        Err(invalid_value(format!("missing {} parameter", known[0])))
-    } else {
-        Ok(())
+
+    if is_required && !all.iter().any(|(name, _)| name.eq_ignore_ascii_case(spellings[0])) {
+        return Err(invalid_value(format!("missing {} parameter", spellings[0])));
     }
+    Ok(())
 }
 
 /// Sets the options of a dictionary, and removes those that are given without a value.
@@ -172,9 +177,12 @@ fn alter_options(definer: &Definer<'_>, row: &mut TextSearchDictionary, changes:
         Some(Node::AlterTSDictionaryStmt(stored)) => Vec::from_iter(options::all(&stored.options)),
         _ => Vec::new(),
     };
+
     for (name, option) in options::all(changes) {
         all.retain(|(other, _)| *other != name);
-        all.extend(option.arg.as_ref().map(|_| (name, option)));
+        if option.arg.is_some() {
+            all.push((name, option));
+        }
     }
     row.options = stored_options(definer, &*found(definer.catalog().text_search_template(row.template))?, &all)?;
     Ok(())
@@ -190,14 +198,20 @@ fn alter_mappings(
         let token = (1..).zip(TOKEN_TYPES).find(|(_, (alias, _))| *alias == name);
         tokens.insert(token.ok_or_else(|| invalid_value(format!("token type \"{name}\" does not exist")))?.0, name);
     }
+
     let lists =
         nodes(&alter.dicts).filter_map(|name| if let Node::List(parts) = name { Some(names(parts)) } else { None });
     let dictionaries = lists.map(|parts| find_dictionary(definer, &parts)).collect::<Result<Vec<_>>>()?;
-    if let (true, [old, new]) = (alter.replace, &dictionaries[..]) {
+    if alter.replace
+        && let [old, new] = &dictionaries[..]
+    {
         let lists = row.mappings.iter_mut().filter(|(token, _)| tokens.is_empty() || tokens.contains_key(token));
-        lists.flat_map(|(_, list)| list).filter(|oid| **oid == *old).for_each(|oid| *oid = *new);
+        for oid in lists.flat_map(|(_, list)| list).filter(|oid| **oid == *old) {
+            *oid = *new;
+        }
         return Ok(());
     }
+
     for (token, name) in tokens {
         match row.mappings.remove(&token) {
             None if dictionaries.is_empty() => {
@@ -234,6 +248,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             ),
         };
     }
+
     let row = found(definition.all_mut::<TextSearchConfiguration>().next())?;
     match node {
         Node::AlterTSConfigurationStmt(alter) => alter_mappings(definer, row, alter),
@@ -282,18 +297,20 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         writer.push(format!("CREATE TEXT SEARCH DICTIONARY {name} (TEMPLATE = {template}{options})"));
         return Ok(());
     }
+
     let row = found(definition.first::<TextSearchConfiguration>())?;
     let name = writer.identify(ObjectKind::TextSearchConfiguration, row.namespace, &row.name)?;
     let address = Address::new(PG_TS_CONFIG, row.oid);
     writer.uses(address, PG_NAMESPACE, [row.namespace]);
     writer.push(format!("CREATE TEXT SEARCH CONFIGURATION {name} (PARSER = pg_catalog.\"default\")"));
+
     let mut tokens = BTreeMap::<&[u32], Vec<String>>::new();
     for (token, (alias, _)) in (1..).zip(TOKEN_TYPES) {
-        row.mappings
-            .get(&token)
-            .into_iter()
-            .for_each(|list| tokens.entry(list).or_default().push(format!("\"{alias}\"")));
+        if let Some(list) = row.mappings.get(&token) {
+            tokens.entry(list).or_default().push(format!("\"{alias}\""));
+        }
     }
+
     for (list, tokens) in tokens {
         writer.uses(address, PG_TS_DICT, list.iter().copied());
         let dictionary = |oid: &u32| {

@@ -148,15 +148,21 @@ impl<'a> Writer<'a> {
         let implied =
             BTreeSet::from_iter(of_columns.map(|row| Dependency { referenced: row.referenced.whole(), ..*row }));
         dependencies.retain(|row| !implied.contains(row));
+
         let referenced = dependencies.iter().map(|row| row.referenced);
         let tables = referenced.clone().filter(|address| address.class != PG_CONSTRAINT);
         for table in tables.filter_map(|address| table_of(address.oid)) {
-            object.tables.extend(Some(table).filter(|table| !object.tables.contains(table)));
+            if !object.tables.contains(&table) {
+                object.tables.push(table);
+            }
         }
+
         let pinned = statements.iter().flat_map(|text| aliases::ids(text));
         let pinned = pinned.filter(|id| self.new.definition(oids::oid_of_relation(*id)).is_some());
         for used in referenced.filter_map(|address| object_of(address.oid)).chain(pinned) {
-            object.objects.extend(Some(used).filter(|used| *used != id && !object.objects.contains(used)));
+            if used != id && !object.objects.contains(&used) {
+                object.objects.push(used);
+            }
         }
         self.stored
     }

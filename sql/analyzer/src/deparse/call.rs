@@ -118,9 +118,8 @@ impl<'t> Printer<'t> {
 
     fn close_call(&mut self, json: Option<JsonSyntax<'_>>, filter: Option<&'t Expr>) -> Result<()> {
         self.out.extend([json.map_or("", |json| json.options), ")"]);
-        filter
-            .into_iter()
-            .try_for_each(|condition| self.between(" FILTER (WHERE ", ")", |own| own.expr(condition, Casts::Hidden)))
+        let Some(condition) = filter else { return Ok(()) };
+        self.between(" FILTER (WHERE ", ")", |own| own.expr(condition, Casts::Hidden))
     }
 
     pub(super) fn aggregate(&mut self, call: &'t Aggref, json: Option<JsonSyntax<'_>>) -> Result<()> {
@@ -145,6 +144,7 @@ impl<'t> Printer<'t> {
                 _ => self.call_arguments(args, call.variadic)?,
             }
         }
+
         self.push_if(!call.order.is_empty(), if is_ordered_set { ") WITHIN GROUP (ORDER BY " } else { " ORDER BY " });
         self.separated(&call.order, ", ", |own, key| {
             let expr = call.args.get(key.target).ok_or_else(|| malformed("the sort key of an aggregate"))?;
@@ -164,6 +164,7 @@ impl<'t> Printer<'t> {
             self.call_arguments(&call.args, is_packed)?;
         }
         self.close_call(json, call.filter.as_deref())?;
+
         self.push(" OVER ");
         match self.level(0)?.query.windows.get(call.winref.wrapping_sub(1)) {
             Some(WindowClause { name: Some(name), .. }) => self.name("", name),
@@ -194,6 +195,7 @@ impl<'t> Printer<'t> {
         if window.frame.is_explicit {
             parts.push(self.text(|own| own.frame(&window.frame))?);
         }
+
         self.push(&format!("({})", parts.join(" ")));
         Ok(())
     }
@@ -235,6 +237,7 @@ impl<'t> Printer<'t> {
             self.column(&column, self.state.qualifies || (is_hidden && !self.state.is_in_group_by));
             return Ok(());
         }
+
         let is_call = match &expr.kind {
             ExprKind::Func(call) => !matches!(call.form, FuncForm::Operator(_)),
             other => matches!(other, ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::JsonCtor(_)),

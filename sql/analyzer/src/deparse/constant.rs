@@ -74,10 +74,12 @@ impl Printer<'_> {
         {
             self.push(&self.names.marker(*object));
         }
+
         let is_untyped = self.names.is_stored() && expr.ty == oid::UNKNOWN;
         if !is_untyped && (label == TypeLabel::Always || (label == TypeLabel::IfNeeded && !has_own_type)) {
             self.type_label(expr)?;
         }
+
         // Only a folded constant or a partition's bound has another collation than its type.
         let is_collated = expr.collation != 0 && label != TypeLabel::Never && !self.names.is_stored();
         let of_type = || self.names.catalog.type_of(expr.ty).map_or(0, |row| row.collation);

@@ -107,6 +107,7 @@ impl Deparser<'_> {
             RuleEvent::Insert => "INSERT",
             RuleEvent::Delete => "DELETE",
         };
+
         let mut text = self.rule_head(&rule.name, event, rule.relation)?;
         if let Some(condition) = &body.condition {
             // The subqueries of the condition avoid the names of the relations that the first action reads.
@@ -124,19 +125,23 @@ impl Deparser<'_> {
             let condition = self.row_condition(condition, &Query { relations, ..Query::default() })?;
             text.extend([if self.is_indented { "\n   WHERE " } else { " WHERE " }, &condition]);
         }
+
         let mut printer = Printer::new(self, &root)?;
         let mut notifications = body.notifications.iter();
         printer.out = text;
         printer.splits_returning = self.is_stored();
         printer.push(if rule.is_instead { " DO INSTEAD " } else { " DO " });
         printer.push_if(body.actions.is_empty(), "NOTHING");
+
         let is_list = body.actions.len() > usize::from(!self.is_stored());
         printer.parenthesized_if(is_list, |printer| {
             body.actions.iter().try_for_each(|action| {
                 match action {
                     Some(query) => printer.query(query, Output { names: &[], is_named: true })?,
                     None => {
-                        notifications.next().into_iter().for_each(|(channel, payload)| printer.notify(channel, payload))
+                        if let Some((channel, payload)) = notifications.next() {
+                            printer.notify(channel, payload);
+                        }
                     }
                 }
                 printer.push_if(is_list, if self.is_indented { ";\n" } else { "; " });
@@ -185,6 +190,7 @@ impl Deparser<'_> {
             (Trigger::UPDATE, &update),
             (Trigger::TRUNCATE, "TRUNCATE"),
         ]);
+
         let kind = if trigger.constraint.is_some() { "CONSTRAINT " } else { "" };
         let name = identifier(&trigger.name);
         let mut text = format!(
@@ -199,6 +205,7 @@ impl Deparser<'_> {
             text += if constraint.is_deferrable { " DEFERRABLE" } else { " NOT DEFERRABLE" };
             text += if constraint.is_deferred { " INITIALLY DEFERRED" } else { " INITIALLY IMMEDIATE" };
         }
+
         let tables = [("OLD", &trigger.old_table), ("NEW", &trigger.new_table)].into_iter();
         let tables = String::from_iter(
             tables.filter_map(|(rows, name)| Some(format!(" {rows} TABLE AS {}", identifier(name.as_ref()?)))),
@@ -206,6 +213,7 @@ impl Deparser<'_> {
         text.extend([if tables.is_empty() { "" } else { " REFERENCING" }, &tables]);
         text += if trigger.has(Trigger::ROW) { " FOR EACH ROW" } else { " FOR EACH STATEMENT" };
         text.extend(self.trigger_condition(trigger)?.map(|condition| format!(" WHEN ({condition})")));
+
         let function = if self.is_stored() {
             self.qualified_function_name(trigger.function)
         } else {

@@ -58,6 +58,7 @@ impl<'t> Printer<'t> {
         if let Some((operand, form)) = expr.as_cast() {
             return self.cast(expr, operand, form, casts);
         }
+
         match &expr.kind {
             ExprKind::Const(value) => self.constant(expr, value, TypeLabel::IfNeeded),
             ExprKind::Func(Func { form: FuncForm::Operator(operator), args, .. }) => {
@@ -183,6 +184,7 @@ impl<'t> Printer<'t> {
         let mut aliased = level.joins.iter().rev().filter(|(join, item)| item.has_alias && level.is_closed(join));
         let of_join = aliased
             .find_map(|(join, item)| Some((item, join.columns.iter().position(|(_, value)| value.as_var() == local)?)));
+
         let relation = level.relations.get(var.relation).ok_or_else(|| malformed("a column of an unknown relation"))?;
         let index = usize::from(var.attnum.unsigned_abs()).wrapping_sub(1);
         let (item, name) = match (of_join, var.attnum) {
@@ -207,10 +209,12 @@ impl<'t> Printer<'t> {
         while let ExprKind::Coalesce(sides) = &first.kind {
             first = sides.first()?.strip_implicit();
         }
+
         let var = first.as_var().filter(|_| first.location == expr.location)?;
         let level = self.level(var.levels_up).ok()?;
         let mut local = expr.clone();
         local.lower(var.levels_up);
+
         let joins = level.joins.iter().rev().filter(|(join, _)| level.is_closed(join));
         let holders = joins
             .filter_map(|(join, item)| Some((join, item, join.columns.iter().position(|(_, value)| *value == local)?)));
@@ -249,7 +253,7 @@ impl<'t> Printer<'t> {
         let is_loose = matches!(parent, Parent::Bool(_));
         match (&expr.kind, parent) {
             (ExprKind::Func(Func { form: FuncForm::Operator(_), .. }), Parent::Arithmetic(outer, is_left)) => {
-                self.precedence(expr).is_some_and(|own| own > outer || (own == outer && is_left))
+                self.precedence(expr).is_some_and(|inner| inner > outer || (inner == outer && is_left))
             }
             (ExprKind::Func(call), _) => is_loose || !matches!(call.form, FuncForm::Operator(_)),
             (ExprKind::Bool(BoolOp::Or, _), _) => matches!(parent, Parent::Bool(BoolOp::Or)),
@@ -278,7 +282,7 @@ impl<'t> Printer<'t> {
     fn operation(&mut self, expr: &Expr, operator: u32, operands: &'t [Expr]) -> Result<()> {
         let name = self.names.operator_name(operator)?;
         let precedence = self.precedence(expr);
-        let parent = |is_left| precedence.map_or(Parent::Other, |own| Parent::Arithmetic(own, is_left));
+        let parent = |is_left| precedence.map_or(Parent::Other, |level| Parent::Arithmetic(level, is_left));
         let (right, left) = operands.split_last().ok_or_else(|| malformed("an operator without operands"))?;
         self.parenthesized_if(!self.names.is_pretty(), |own| {
             if let Some(left) = left.first() {
@@ -370,6 +374,7 @@ impl<'t> Printer<'t> {
                 _ => self.marked_cast(cast, operand, form, Some(element)),
             };
         }
+
         // Written out, a cast to a length would cut a value that is too long, and a cast of a constructor would move
         // into its elements.
         let has_length = |part: &Expr| self.names.old.base_type(part.ty, part.typmod).1 >= 0;
@@ -382,6 +387,7 @@ impl<'t> Printer<'t> {
                 _ => self.operand(operand, Casts::Hidden, Parent::Other),
             };
         }
+
         match operand.as_const() {
             Some(value) if operand.ty == cast.ty && operand.typmod < 0 => {
                 self.constant(operand, value, TypeLabel::Never)?
@@ -448,6 +454,7 @@ impl<'t> Printer<'t> {
         if let Some(operand) = &case.arg {
             self.between(" ", "", |own| own.expr(operand, Casts::Shown))?;
         }
+
         for (condition, result) in &case.whens {
             let comparison = as_operation(condition.strip_implicit()).filter(|_| case.arg.is_some());
             self.push(gap);
@@ -456,6 +463,7 @@ impl<'t> Printer<'t> {
             self.push(&comparison.map(|(operator, _)| self.names.marker(operator)).unwrap_or_default());
             self.between(" THEN ", "", |own| own.expr(result, Casts::Shown))?;
         }
+
         self.push(gap);
         self.line(0, "ELSE ");
         self.between("", gap, |own| own.expr(&case.default, Casts::Shown))?;
@@ -534,6 +542,7 @@ impl<'t> Printer<'t> {
             Some(slots) => slots.iter().map(|slot| fields.get(slot.position?)).collect(),
             None => fields.iter().map(Some).collect(),
         };
+
         self.between("ROW(", ")", |own| {
             own.separated(fields, ", ", |own, field| match field {
                 Some(field) => own.row_item(field, Casts::Shown),
@@ -592,6 +601,7 @@ impl<'t> Printer<'t> {
                     ExprKind::RowCompare(rows) => &rows.ops,
                     _ => std::slice::from_ref(test),
                 };
+
                 self.push("(");
                 match as_operation(test.strip_implicit()) {
                     Some((_, operands)) if self.names.is_stored() => {
@@ -600,6 +610,7 @@ impl<'t> Printer<'t> {
                     Some((_, operands)) => self.list(operands.first())?,
                     None => self.between("(", ")", |own| own.row_side(comparisons, 0))?,
                 }
+
                 let words = match (kind, self.field_operator(comparisons)?) {
                     (SubLinkKind::Any, operator) if operator == "=" => "IN".to_owned(),
                     (SubLinkKind::Any, operator) => operator + " ANY",

@@ -39,6 +39,7 @@ impl<'t> Printer<'t> {
             FromItem::Join(join) => return self.join(query, item, join),
             FromItem::Relation(at) => query.relations.get(*at).ok_or_else(|| malformed("an item of FROM"))?,
         };
+
         let mut calls = relation.function.iter().flat_map(|function| &function.calls);
         self.push_if(relation.lateral || calls.any(|(call, _)| call.first_var().is_some()), "LATERAL ");
         match relation {
@@ -54,15 +55,15 @@ impl<'t> Printer<'t> {
             Relation { function: Some(function), .. } => return self.function_source(item, relation, function),
             _ => return Err(malformed("a relation without rows")),
         }
+
         self.alias(" ", item)?;
         self.column_aliases(item)?;
+
         let Some(sample) = &relation.tablesample else { return Ok(()) };
         let open = format!(" TABLESAMPLE {} (", self.names.function_name(sample.handler)?);
         self.between(&open, ")", |own| own.separated(&sample.args, ", ", |own, arg| own.expr(arg, Casts::Hidden)))?;
-        sample
-            .repeatable
-            .iter()
-            .try_for_each(|seed| self.between(" REPEATABLE (", ")", |own| own.expr(seed, Casts::Hidden)))
+        let Some(seed) = &sample.repeatable else { return Ok(()) };
+        self.between(" REPEATABLE (", ")", |own| own.expr(seed, Casts::Hidden))
     }
 
     /// Writes the name of a table or view. It has its schema if a WITH query would hide it.
@@ -120,6 +121,7 @@ impl<'t> Printer<'t> {
                 self.push(")");
             }
         }
+
         self.push_if(function.ordinality, " WITH ORDINALITY");
         self.alias(" ", item)?;
         self.column_aliases(item)
@@ -151,7 +153,9 @@ impl<'t> Printer<'t> {
 
     fn join(&mut self, query: &'t Query, item: &FromItem, join: &'t Join) -> Result<()> {
         let is_pretty = self.names.is_pretty();
-        self.levels.last_mut().into_iter().for_each(|level| level.open_joins.push(join));
+        if let Some(level) = self.levels.last_mut() {
+            level.open_joins.push(join);
+        }
         self.parenthesized_if(!is_pretty || join.alias.is_some(), |own| {
             own.source(query, &join.left)?;
             let words = match join.kind {
@@ -166,7 +170,10 @@ impl<'t> Printer<'t> {
             own.parenthesized_if(is_pretty && is_nested, |own| own.source(query, &join.right))?;
             own.join_condition(item, join)
         })?;
-        self.levels.last_mut().and_then(|level| level.open_joins.pop());
+        if let Some(level) = self.levels.last_mut() {
+            level.open_joins.pop();
+        }
+
         self.alias(" ", item)?;
         self.column_aliases(item)
     }
@@ -181,7 +188,9 @@ impl<'t> Printer<'t> {
                     self.out.extend(as_operation(part).map(|(operator, _)| self.names.marker(operator)))
                 });
                 self.push(")");
-                join.using_alias.iter().for_each(|alias| self.name(" AS ", alias));
+                if let Some(alias) = &join.using_alias {
+                    self.name(" AS ", alias);
+                }
             }
             Some(condition) => {
                 self.push(" ON ");

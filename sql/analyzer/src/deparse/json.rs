@@ -54,6 +54,7 @@ impl<'t> Printer<'t> {
             Scalar => ("JSON_SCALAR", ""),
             Serialize => ("JSON_SERIALIZE", ""),
         };
+
         let returning =
             if matches!(call.kind, Parse | Scalar) { String::new() } else { self.returning_words(call.returning)? };
         let options = &format!("{nulls}{}{returning}", if call.unique { " WITH UNIQUE KEYS" } else { "" });
@@ -104,6 +105,7 @@ impl<'t> Printer<'t> {
             });
             self.push(if call.omit_quotes { " OMIT QUOTES" } else { " KEEP QUOTES" });
         }
+
         let usual = if call.op == JsonExprOp::Exists { JsonBehaviorKind::False } else { JsonBehaviorKind::Null };
         for (event, behavior) in [(" ON EMPTY", call.on_empty.as_ref()), (" ON ERROR", Some(&call.on_error))] {
             let Some(JsonBehavior { kind, expr, .. }) = behavior.filter(|behavior| behavior.kind != usual) else {
@@ -131,6 +133,7 @@ impl<'t> Printer<'t> {
         self.line(LEVEL, "");
         self.between("", ", ", |own| own.expr(&table.context, Casts::Shown))?;
         self.row_path(&root.path, &root.name)?;
+
         if !table.passing.is_empty() {
             self.push(" ");
             self.line(0, "PASSING ");
@@ -141,6 +144,7 @@ impl<'t> Printer<'t> {
             })?;
             self.state.indent -= LEVEL;
         }
+
         self.json_columns(table, root)?;
         self.push_if(table.on_error != JsonBehaviorKind::EmptyArray, &format!(" {} ON ERROR", table.on_error.name()));
         self.line(-LEVEL, ")");
@@ -165,8 +169,11 @@ impl<'t> Printer<'t> {
             own.between(" PATH ", "", |own| own.json_path(&call.path, Casts::Shown))?;
             own.json_options(call)
         })?;
+
         let mut nested = Vec::new();
-        scan.child.iter().for_each(|plan| collect_paths(plan, &mut nested));
+        if let Some(plan) = &scan.child {
+            collect_paths(plan, &mut nested);
+        }
         for (at, inner) in nested.into_iter().enumerate() {
             self.push(if at > 0 || !scan.columns.is_empty() { ", " } else { " " });
             self.line(0, "NESTED PATH ");

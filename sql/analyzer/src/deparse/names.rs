@@ -102,8 +102,9 @@ impl Deparser<'_> {
         if let Some(schema) = self.pin(oid) {
             return Ok(schema + &identifier(&row.name));
         }
-        let has = |schema: u32, wanted: &[u32]| {
-            let is_rival = |other: &Function| other.namespace != row.namespace && other.input_types == wanted;
+
+        let has = |schema: u32, inputs: &[u32]| {
+            let is_rival = |other: &Function| other.namespace != row.namespace && other.input_types == inputs;
             self.catalog.functions_named(schema, &row.name).iter().any(|other| is_rival(other))
         };
         if !types.is_empty() && types != row.input_types && self.path.iter().any(|schema| has(*schema, types)) {

@@ -92,41 +92,45 @@ impl<'t> Namespace<'t> {
     pub fn new(names: &Deparser<'_>, query: &'t Query, outer: &[Namespace<'_>]) -> Result<Self> {
         let relations = query.relations.iter().map(|_| Item::default()).collect();
         let merged_names = query.from.iter().any(has_computed_column).then(Vec::new);
-        let mut own = Namespace { query, relations, joins: Vec::new(), open_joins: Vec::new(), merged_names };
-        query.from.iter().for_each(|item| own.name_merged_columns(item, BTreeMap::new(), Vec::new()));
-        own.name_items(names, outer)?;
+        let mut namespace = Namespace { query, relations, joins: Vec::new(), open_joins: Vec::new(), merged_names };
+        for item in &query.from {
+            namespace.name_merged_columns(item, BTreeMap::new(), Vec::new());
+        }
+        namespace.name_items(names, outer)?;
+
         for (at, relation) in query.relations.iter().enumerate() {
             let columns = names.relation_columns(relation)?;
             let aliases = relation.alias.as_deref().unwrap_or_default();
             // The target of a write takes no column aliases, and neither do its copies such as EXCLUDED.
             let is_target =
                 query.modify.is_some() && (at == 0 || !query.from.iter().any(|item| item.relations().contains(&at)));
-            let merged = own.merged_names.as_deref().filter(|_| !is_target).unwrap_or_default();
-            name_columns(&mut own.relations[at], columns, aliases, merged);
+            let merged = namespace.merged_names.as_deref().filter(|_| !is_target).unwrap_or_default();
+            name_columns(&mut namespace.relations[at], columns, aliases, merged);
             let is_call = relation.function.is_some() && !is_table_function(relation);
-            own.relations[at].has_column_aliases |= is_call || (relation.oid == 0 && !aliases.is_empty());
+            namespace.relations[at].has_column_aliases |= is_call || (relation.oid == 0 && !aliases.is_empty());
         }
-        for at in 0..own.joins.len() {
-            let join = own.joins[at].0;
-            let columns = own.join_columns(own.joins[at].0);
+
+        for at in 0..namespace.joins.len() {
+            let join = namespace.joins[at].0;
+            let columns = namespace.join_columns(namespace.joins[at].0);
             match join.alias {
                 Some(_) => name_columns(
-                    &mut own.joins[at].1,
+                    &mut namespace.joins[at].1,
                     columns,
                     &join.aliases,
-                    own.merged_names.as_deref().unwrap_or_default(),
+                    namespace.merged_names.as_deref().unwrap_or_default(),
                 ),
-                None => own.joins[at].1.columns = columns,
+                None => namespace.joins[at].1.columns = columns,
             }
         }
-        Ok(own)
+        Ok(namespace)
     }
 
     pub fn item(&self, item: &FromItem) -> Option<&Item> {
         match item {
             FromItem::Relation(at) => self.relations.get(*at),
             FromItem::Join(join) => {
-                self.joins.iter().find(|(own, _)| std::ptr::eq(*own, &**join)).map(|(_, item)| item)
+                self.joins.iter().find(|(other, _)| std::ptr::eq(*other, &**join)).map(|(_, item)| item)
             }
         }
     }
@@ -147,12 +151,14 @@ impl<'t> Namespace<'t> {
                     || level.joins.iter().any(|(_, item)| item.name == name)
             })
         };
-        let mut taken = HashSet::new();
-        let mut choose = |wanted: &str| {
-            let name = unique_name(wanted, |name| taken.contains(name) || is_outer(name));
-            taken.insert(name.clone());
+
+        let mut used_names = HashSet::new();
+        let mut choose = |preferred: &str| {
+            let name = unique_name(preferred, |name| used_names.contains(name) || is_outer(name));
+            used_names.insert(name.clone());
             name
         };
+
         let is_row = |at: usize| {
             query.modify.as_ref().is_some_and(|modify| [modify.old_row, modify.new_row].contains(&Some(at)))
         };
@@ -167,6 +173,7 @@ impl<'t> Namespace<'t> {
             let is_named = relation.oid != 0 || relation.cte.is_some() || is_table_function(relation);
             item.has_alias = relation.alias.is_some() || item.name != own_name || !is_named;
         }
+
         for (join, item) in &mut self.joins {
             item.name = join.alias.as_deref().map(&mut choose).unwrap_or_default();
             item.has_alias = join.alias.is_some();
@@ -183,21 +190,28 @@ impl<'t> Namespace<'t> {
     ) {
         let join = match item {
             FromItem::Join(join) => &**join,
-            FromItem::Relation(at) => return self.relations[*at] = Item { demanded, reserved, ..Item::default() },
+            FromItem::Relation(at) => {
+                self.relations[*at] = Item { demanded, reserved, ..Item::default() };
+                return;
+            }
         };
+
         let mut inner_reserved = reserved.clone();
         for (at, written) in join.using.iter().enumerate() {
             if !demanded.contains_key(&at) {
-                let taken =
+                let used_names =
                     Vec::from_iter(demanded.values().chain(&reserved).chain(self.merged_names.iter().flatten()));
                 let name = unique_name(join.aliases.get(at).unwrap_or(written), |name| {
-                    taken.iter().any(|other| *other == name)
+                    used_names.iter().any(|other| *other == name)
                 });
-                self.merged_names.iter_mut().for_each(|all| all.push(name.clone()));
+                if let Some(all) = &mut self.merged_names {
+                    all.push(name.clone());
+                }
                 demanded.insert(at, name);
             }
             inner_reserved.extend(demanded.get(&at).cloned());
         }
+
         let passed_down = |side: fn(&(usize, usize)) -> usize| {
             let passed = demanded.iter().filter(|(at, _)| join.alias.is_none() || **at < join.using.len());
             passed.filter_map(|(at, name)| Some((side(join.sources.get(*at)?).checked_sub(1)?, name.clone()))).collect()
@@ -233,15 +247,17 @@ pub(super) fn is_table_function(relation: &Relation) -> bool {
 
 /// Gives the columns of an item distinct names. Those that the tree knows choose first.
 fn name_columns(item: &mut Item, mut columns: Vec<Slot>, aliases: &[String], merged_names: &[String]) {
-    let mut taken: HashSet<String> =
+    let mut used_names: HashSet<String> =
         item.demanded.values().chain(&item.reserved).chain(merged_names).cloned().collect();
-    let (known, added): (Vec<_>, Vec<_>) = columns.iter_mut().partition(|slot| slot.position.is_some());
-    for slot in known.into_iter().chain(added) {
+    let (analysed, added): (Vec<_>, Vec<_>) = columns.iter_mut().partition(|slot| slot.position.is_some());
+    for slot in analysed.into_iter().chain(added) {
         let name = slot.position.and_then(|at| item.demanded.get(&at).cloned()).unwrap_or_else(|| {
-            unique_name(slot.position.and_then(|at| aliases.get(at)).unwrap_or(&slot.name), |name| taken.contains(name))
+            unique_name(slot.position.and_then(|at| aliases.get(at)).unwrap_or(&slot.name), |name| {
+                used_names.contains(name)
+            })
         });
         item.has_column_aliases |= name != slot.name;
-        taken.insert(name.clone());
+        used_names.insert(name.clone());
         slot.name = name;
     }
     item.columns = columns;
@@ -252,8 +268,9 @@ impl Deparser<'_> {
     pub(super) fn root_query(&self, rows: Rows<'_>) -> Result<Query> {
         let table =
             |oid| Ok::<_, pg::Error>(crate::scope::table_relation(&*found(self.old.relation(oid), "relation", oid)?));
-        let aliased =
-            |oid, name: &str| table(oid).map(|own| Relation { name: name.to_owned(), alias: Some(Vec::new()), ..own });
+        let aliased = |oid, name: &str| {
+            table(oid).map(|relation| Relation { name: name.to_owned(), alias: Some(Vec::new()), ..relation })
+        };
         let relations = match rows {
             Rows::None => Vec::new(),
             Rows::Table(oid) => vec![table(oid)?],
@@ -284,18 +301,18 @@ impl Deparser<'_> {
         if relation.oid != 0 {
             return self.table_columns(relation.oid);
         }
-        let own = |at: usize| Slot { position: Some(at), name: relation.columns[at].name.clone() };
+        let slot_at = |at: usize| Slot { position: Some(at), name: relation.columns[at].name.clone() };
         let mut slots = Vec::new();
         let mut next = 0;
         for (call, count) in relation.function.iter().flat_map(|function| &function.calls) {
             match self.type_columns(call.ty)? {
                 Some(fields) => {
-                    slots.extend(fields.into_iter().map(|field| field.position.map_or(field, |at| own(next + at))))
+                    slots.extend(fields.into_iter().map(|field| field.position.map_or(field, |at| slot_at(next + at))))
                 }
-                None => slots.extend((next..next + count).map(own)),
+                None => slots.extend((next..next + count).map(slot_at)),
             }
             next += count;
         }
-        Ok(slots.into_iter().chain((next..relation.columns.len()).map(own)).collect())
+        Ok(slots.into_iter().chain((next..relation.columns.len()).map(slot_at)).collect())
     }
 }

@@ -21,6 +21,7 @@ impl<'t> Printer<'t> {
         let state = QueryState { indent: self.state.indent, output, qualifies, is_in_group_by: false };
         let outer = std::mem::replace(&mut self.state, state);
         self.levels.push(Namespace::new(self.names, query, &self.levels)?);
+
         self.with_clause(query)?;
         match (&query.modify, &query.set_op) {
             (Some(modify), _) => self.write(query, modify)?,
@@ -28,6 +29,7 @@ impl<'t> Printer<'t> {
             (None, None) => self.select(query)?,
         }
         self.result_clauses(query)?;
+
         self.levels.pop();
         self.state = outer;
         Ok(())
@@ -49,13 +51,16 @@ impl<'t> Printer<'t> {
             self.name_list("(", &cte.aliases);
             self.push(")");
         }
-        self.push(
-            cte.materialized
-                .map_or(" AS (", |is_kept| if is_kept { " AS MATERIALIZED (" } else { " AS NOT MATERIALIZED (" }),
-        );
+
+        self.push(match cte.materialized {
+            None => " AS (",
+            Some(true) => " AS MATERIALIZED (",
+            Some(false) => " AS NOT MATERIALIZED (",
+        });
         self.line(0, "");
         self.query(&cte.query, Output { names: &[], is_named: true })?;
         self.line(0, ")");
+
         if let Some(search) = &cte.search {
             self.name_list(
                 if search.breadth { " SEARCH BREADTH FIRST BY " } else { " SEARCH DEPTH FIRST BY " },
@@ -104,8 +109,10 @@ impl<'t> Printer<'t> {
                 self.line(0, if self.names.is_indented { "" } else { " " });
             }
         }
+
         self.push(["UNION ", "INTERSECT ", "EXCEPT "][operation.kind as usize]);
         self.push_if(operation.all, "ALL ");
+
         let is_nested = matches!(operation.right, SetTree::Op(_));
         self.push_if(is_nested, "(");
         self.line(if is_nested { STEP } else { 0 }, "");
@@ -127,10 +134,8 @@ impl<'t> Printer<'t> {
         let leaf = leaf.ok_or_else(|| malformed("an operand of a set operation"))?;
         let is_bare =
             leaf.ctes.is_empty() && leaf.sort.is_empty() && leaf.row_marks.is_empty() && leaf.set_op.is_none();
-        self.parenthesized_if(
-            !is_bare || leaf.limit_clause.offset.is_some() || leaf.limit_clause.count.is_some(),
-            |own| own.query(leaf, own.state.output),
-        )
+        let has_limit = leaf.limit_clause.offset.is_some() || leaf.limit_clause.count.is_some();
+        self.parenthesized_if(!is_bare || has_limit, |own| own.query(leaf, own.state.output))
     }
 
     /// Returns the rows of a query that is a bare VALUES list whose columns have their own names.
@@ -156,13 +161,16 @@ impl<'t> Printer<'t> {
         if let Some(rows) = self.bare_values(query) {
             return self.values(rows);
         }
+
         self.push(if query.distinct_clause.keys.is_empty() { "SELECT" } else { "SELECT DISTINCT" });
         if query.distinct_clause.is_on {
             self.between(" ON (", ")", |own| own.keys(query.distinct_clause.keys.iter().map(|key| key.target)))?;
         }
         self.select_list(query)?;
+
         self.sources(" FROM ", query, &query.from)?;
         self.condition(" WHERE ", 1, query.filter.as_ref())?;
+
         if !query.grouping.keys.is_empty() || !query.grouping.sets.is_empty() {
             self.clause(if query.grouping.is_distinct { " GROUP BY DISTINCT " } else { " GROUP BY " }, 1);
             self.state.is_in_group_by = true;
@@ -173,6 +181,7 @@ impl<'t> Printer<'t> {
             self.state.is_in_group_by = false;
         }
         self.condition(" HAVING ", 0, query.grouping.having.as_ref())?;
+
         let named = Vec::from_iter(query.windows.iter().filter_map(|window| Some((window.name.as_ref()?, window))));
         if !named.is_empty() {
             self.clause(" WINDOW ", 1);
@@ -206,6 +215,7 @@ impl<'t> Printer<'t> {
             if own_name.as_ref() != Some(name) {
                 item.extend([" AS ", &super::identifier(name)]);
             }
+
             self.push(if at == 0 { " " } else { ", " });
             self.list_item(&item, at > 0, follows_lines);
             follows_lines = item.strip_prefix('\n').unwrap_or(&item).contains('\n');
@@ -251,6 +261,7 @@ impl<'t> Printer<'t> {
             own.keys([key.target])?;
             own.sort_order(key, own.target(key.target)?.ty)
         })?;
+
         self.condition(" OFFSET ", 0, query.limit_clause.offset.as_ref())?;
         match &query.limit_clause.count {
             Some(count) if query.limit_clause.with_ties => {
@@ -260,6 +271,7 @@ impl<'t> Printer<'t> {
             Some(count) if count.as_const() == Some(&Value::Null) => self.clause(" LIMIT ALL", 0),
             count => self.condition(" LIMIT ", 0, count.as_ref())?,
         }
+
         for mark in query.row_marks.iter().filter(|mark| !mark.is_inherited) {
             let relation =
                 self.level(0)?.relations.get(mark.relation).ok_or_else(|| malformed("a locking clause"))?.name.clone();

@@ -45,6 +45,7 @@ impl Analyzer<'_> {
         {
             return Ok(());
         }
+
         let text = match Deparser::stored(self.catalog).statement(query, Rows::None) {
             Err(error)
                 if [SqlState::FEATURE_NOT_SUPPORTED, SqlState::STATEMENT_TOO_COMPLEX].contains(&error.state()) =>
@@ -61,9 +62,9 @@ impl Analyzer<'_> {
             Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => None,
             Err(error) => Some(error.message().to_owned()),
         };
-        fault.map_or(Ok(()), |fault| {
-            Err(Error::internal(format!("the deparsed statement is wrong: {fault}")).with_detail(text))
-        })
+
+        let Some(fault) = fault else { return Ok(()) };
+        Err(Error::internal(format!("the deparsed statement is wrong: {fault}")).with_detail(text))
     }
 }
 

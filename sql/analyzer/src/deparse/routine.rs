@@ -40,7 +40,8 @@ fn split_names(list: &str) -> Vec<String> {
             '"' if is_quoted && letters.next_if_eq(&'"').is_some() => name.push('"'),
             '"' => is_quoted = !is_quoted,
             ',' if !is_quoted => names.push(std::mem::take(&mut name)),
-            _ => name.extend(Some(letter).filter(|letter| is_quoted || !letter.is_whitespace())),
+            _ if is_quoted || !letter.is_whitespace() => name.push(letter),
+            _ => {}
         }
     }
     names.into_iter().chain([name]).collect()
@@ -113,21 +114,27 @@ impl Deparser<'_> {
     pub fn function_body(&self, function: &Function) -> Result<Option<String>> {
         let Some(sql) = &function.sql_body else { return Ok(None) };
         let names = Vec::from_iter(function.inputs().map(|argument| argument.name.clone()));
-        let own = self.clone().in_function(&function.name, &names);
+        let deparser = self.clone().in_function(&function.name, &names);
         let is_block = matches!(sql.node()?, Node::List(_));
-        let own = if is_block { own } else { own.on_one_line() };
+        let deparser = if is_block { deparser } else { deparser.on_one_line() };
+
         let mut statements = Vec::new();
         let queries = self.analyzer().stored(sql, |analyzer| analyzer.standard_body(function, sql.node()?))?;
         for (node, query) in standard_statements(sql.node()?).into_iter().zip(queries) {
             statements.push(match node {
                 Node::ReturnStmt(_) => {
                     let value = &query.targets.first().ok_or_else(|| malformed("RETURN without a value"))?.expr;
-                    format!("{}RETURN {}", if own.is_indented { " " } else { "" }, own.expression(value, Rows::None)?)
+                    format!(
+                        "{}RETURN {}",
+                        if deparser.is_indented { " " } else { "" },
+                        deparser.expression(value, Rows::None)?
+                    )
                 }
-                _ => own.statement(&query, Rows::None)?,
+                _ => deparser.statement(&query, Rows::None)?,
             });
         }
-        let gap = if own.is_indented { "\n" } else { " " };
+
+        let gap = if deparser.is_indented { "\n" } else { " " };
         let block = || {
             format!("BEGIN ATOMIC{gap}{}END", String::from_iter(statements.iter().map(|text| format!("{text};{gap}"))))
         };
@@ -163,6 +170,7 @@ impl Deparser<'_> {
                 format!("\"{}\" is an aggregate function", function.name),
             ));
         }
+
         let kind = if function.kind == FunctionKind::Procedure { "PROCEDURE" } else { "FUNCTION" };
         let name = self.qualified_name(function.namespace, &function.name)?;
         let arguments = self.arguments(function, ArgumentList::Declaration)?;
@@ -173,10 +181,13 @@ impl Deparser<'_> {
             &identifier(found(builtin::language(function.language), "language", function.language)?),
             "\n",
         ]);
-        text.extend(
-            Some(self.function_properties(function)?).filter(|words| !words.is_empty()).map(|words| words + "\n"),
-        );
+        let properties = self.function_properties(function)?;
+        if !properties.is_empty() {
+            text.push_str(&properties);
+            text.push('\n');
+        }
         text.extend(function.options.settings.iter().map(|setting| set_clause(setting)));
+
         let body = self.function_body(function)?.unwrap_or_else(|| {
             let mut tag = format!("${}", kind.to_lowercase());
             while function.source.contains(&tag) {

@@ -52,6 +52,7 @@ impl<'t> Printer<'t> {
         let is_insert = modify.kind == WriteKind::Insert;
         self.table(&pg::tree::Relation { oid: target.oid, only: target.only && !is_insert, ..Default::default() })?;
         self.alias(if is_insert { " AS " } else { " " }, &FromItem::Relation(0))?;
+
         let others = query.from.get(1..).unwrap_or_default();
         match modify.kind {
             WriteKind::Insert => self.insert(query, modify)?,
@@ -67,6 +68,7 @@ impl<'t> Printer<'t> {
                 modify.actions.iter().try_for_each(|action| self.merge_action(action, has_both_sides))?;
             }
         }
+
         self.condition(" WHERE ", 1, query.filter.as_ref())?;
         self.returning(query, modify)
     }
@@ -76,6 +78,7 @@ impl<'t> Printer<'t> {
         let position = usize::from(assignment.column.unsigned_abs()).wrapping_sub(1);
         let name = self.level(0)?.relations.first().and_then(|target| target.column(position).cloned());
         self.name("", &name.ok_or_else(|| malformed("an assignment to a dropped column"))?);
+
         let mut value = &assignment.value;
         while let Some((step, inner)) = assigned_part(value) {
             match &step.kind {
@@ -146,6 +149,7 @@ impl<'t> Printer<'t> {
             let renamed = after.as_ref().and_then(|row| row.indexes.iter().find(|other| Some(other.oid) == index));
             self.name(" ON CONSTRAINT ", renamed.map_or(name, |index| &index.name));
         }
+
         self.push_if(!clause.keys.is_empty(), "(");
         self.separated(&clause.keys, ", ", |own, key| {
             let is_call = matches!(key.expr.kind, ExprKind::Func(_)) && looks_like_call(&key.expr);
@@ -161,6 +165,7 @@ impl<'t> Printer<'t> {
         self.push_if(!clause.keys.is_empty(), ")");
         self.condition(" WHERE ", 1, clause.predicate.as_ref())?;
         self.state.qualifies = qualifies;
+
         self.push(if clause.excluded.is_some() { " DO UPDATE SET " } else { " DO NOTHING" });
         self.set_list(&clause.assignments)?;
         self.condition(" WHERE ", 1, clause.filter.as_ref())
@@ -174,6 +179,7 @@ impl<'t> Printer<'t> {
             MatchKind::NotMatchedByTarget if has_both_sides => " WHEN NOT MATCHED BY TARGET",
             MatchKind::NotMatchedByTarget => " WHEN NOT MATCHED",
         };
+
         self.clause(words, 2);
         self.condition(" AND ", 3, action.condition.as_ref())?;
         self.clause(" THEN ", 3);
@@ -181,6 +187,7 @@ impl<'t> Printer<'t> {
         if action.command != MergeCommand::Insert {
             return self.set_list(&action.assignments);
         }
+
         self.insert_columns(&action.assignments, action.overriding)?;
         if action.assignments.is_empty() {
             self.push(" DEFAULT VALUES");
@@ -194,6 +201,7 @@ impl<'t> Printer<'t> {
         if query.targets.is_empty() {
             return Ok(());
         }
+
         let relations = &self.level(0)?.relations;
         let aliases = [("OLD", modify.old_row), ("NEW", modify.new_row)].into_iter().filter_map(|(keyword, at)| {
             let name = &relations.get(at?)?.name;
@@ -203,6 +211,7 @@ impl<'t> Printer<'t> {
         if self.splits_returning && self.levels.len() == 2 && aliases.is_empty() {
             return self.returning_as_select(query, modify);
         }
+
         self.clause(" RETURNING", 1);
         self.push_if(!aliases.is_empty(), &format!(" WITH ({aliases})"));
         self.select_list(query)

@@ -63,7 +63,9 @@ impl<'t> Printer<'t> {
                 }
                 let standalone = constant(2)
                     .and_then(|number| ["YES", "NO", "NO VALUE"].get(usize::try_from(number.as_i64()?).ok()?).copied());
-                standalone.into_iter().for_each(|words| self.out.extend([", STANDALONE ", words]));
+                if let Some(words) = standalone {
+                    self.out.extend([", STANDALONE ", words]);
+                }
             }
             XmlOp::Serialize => {
                 self.between(&format!("XMLSERIALIZE({option} "), "", |own| own.list(&call.args))?;
@@ -85,6 +87,7 @@ impl<'t> Printer<'t> {
             })?;
             self.push("), ");
         }
+
         self.arguments("(", [&table.row_path])?;
         self.arguments(" PASSING (", [&table.document])?;
         self.between(" COLUMNS ", ")", |own| {

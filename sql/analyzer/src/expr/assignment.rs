@@ -59,6 +59,7 @@ impl Analyzer<'_> {
             };
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot set {part} to DEFAULT"), at));
         }
+
         let old = old.unwrap_or_else(|| target.holding(ExprKind::Const(pg::Value::Null)));
         self.assign_part(value, (target, Part::Column), old, steps, at)
     }
@@ -79,6 +80,7 @@ impl Analyzer<'_> {
             }
             Some(_) => return Err(star_error(at)),
         };
+
         if whole.ty == target.ty {
             return Ok(whole);
         }
@@ -86,18 +88,18 @@ impl Analyzer<'_> {
     }
 
     fn assign_whole(&mut self, value: Expr, target: Target<'_>, part: Part, at: Option<usize>) -> Result<Expr> {
-        let found = value.ty;
+        let from = value.ty;
         let start = value.place();
         self.coerce(value, target.ty, target.typmod, Coercion::Assignment, None)?.ok_or_else(|| {
             let name = target.name;
-            let wanted = self.type_text(target.ty);
-            let found = self.type_text(found);
+            let to = self.type_text(target.ty);
+            let from = self.type_text(from);
             let (subject, at) = match part {
                 Part::Column => (format!("column \"{name}\" is of"), start),
                 Part::Field => (format!("subfield \"{name}\" is of"), at),
                 Part::Element => (format!("subscripted assignment to \"{name}\" requires"), at),
             };
-            let message = format!("{subject} type {wanted} but expression is of type {found}");
+            let message = format!("{subject} type {to} but expression is of type {from}");
             error_at(SqlState::DATATYPE_MISMATCH, message, at).with_hint(CAST_HINT)
         })
     }
@@ -119,6 +121,7 @@ impl Analyzer<'_> {
             let message = format!("cannot cast type {} to {}", self.type_text(array), self.type_text(container));
             return Err(error_at(SqlState::CANNOT_COERCE, message, at));
         }
+
         let former = element.holding(ExprKind::CaseTest);
         subscript.assign = Some(self.assign_part(value, (element, Part::Element), former, rest, at)?);
         Ok(Expr::new(ExprKind::Subscript(Box::new(subscript)), container).with_typmod(typmod))
@@ -147,6 +150,7 @@ impl Analyzer<'_> {
             let reason = format!("there is no such column in data type {}", self.type_text(target.ty));
             return Err(refuse(SqlState::UNDEFINED_COLUMN, reason));
         };
+
         let column = &row.columns[index];
         let field = Target { name, ty: column.ty, typmod: column.typmod, collation: column.collation };
         let new = self.assign_part(value, (field, Part::Field), field.holding(ExprKind::CaseTest), rest, at)?;

@@ -59,22 +59,22 @@ impl<'a> Call<'a> {
 
     /// Returns the names of the last arguments.
     fn argument_names(&self) -> Result<Vec<&str>> {
-        let mut found = Vec::new();
+        let mut names = Vec::new();
         for argument in &self.args {
             let message = match &argument.kind {
-                ExprKind::NamedArg(named) if found.contains(&named.name.as_str()) => {
+                ExprKind::NamedArg(named) if names.contains(&named.name.as_str()) => {
                     format!("argument name \"{}\" used more than once", named.name)
                 }
                 ExprKind::NamedArg(named) => {
-                    found.push(named.name.as_str());
+                    names.push(named.name.as_str());
                     continue;
                 }
-                _ if found.is_empty() => continue,
+                _ if names.is_empty() => continue,
                 _ => "positional argument cannot follow named argument".to_owned(),
             };
             return Err(error_at(SqlState::SYNTAX_ERROR, message, argument.place()));
         }
-        Ok(found)
+        Ok(names)
     }
 }
 
@@ -95,6 +95,7 @@ impl Analyzer<'_> {
             // The grammar is that of PostgreSQL 19, which introduced the clause.
             return Err(error_at(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULLS\"", at));
         }
+
         let mut args = self.operands(&node.args)?;
         if let ["pg_catalog", mark @ ("pg_cast_operand" | "pg_cast_result")] = name[..]
             && !args.is_empty()
@@ -106,6 +107,7 @@ impl Analyzer<'_> {
         {
             return self.marked_element_cast(array.take(), element.take());
         }
+
         if node.agg_within_group {
             for key in nodes(&node.agg_order) {
                 let Node::SortBy(key) = key else { continue };
@@ -115,6 +117,7 @@ impl Analyzer<'_> {
             // JDBC passes a parameter of type `void` for each result of `{? = call f(?)}`.
             args.retain(|argument| argument.ty != oid::VOID || !matches!(argument.kind, ExprKind::Param(_)));
         }
+
         let mut call = Call::new(&name, args, node, at);
         if let Some(filter) = &node.agg_filter {
             call.filter = Some(Box::new(self.condition(filter, Place::Filter, "FILTER")?));
@@ -128,12 +131,14 @@ impl Analyzer<'_> {
         let malformed = || Error::new(SqlState::DATATYPE_MISMATCH, "this is not a cast of an array's elements");
         let (source, typmod) = self.base_type_and_typmod(array.ty, array.typmod);
         let from = self.element_type(source).ok_or_else(malformed)?;
+
         let mut operand = &mut element;
         while operand.ty != from {
             operand.as_cast().ok_or_else(malformed)?;
             operand = operand.children_mut().into_iter().next().ok_or_else(malformed)?;
         }
         *operand = Expr::new(ExprKind::CaseTest, from).with_typmod(typmod);
+
         let ty = self.require_array_type(element.ty, None)?;
         let typmod = element.typmod;
         let cast = ExprKind::ArrayCoerce { arg: Box::new(array), element: Box::new(element), form: CastForm::Explicit };
@@ -193,12 +198,14 @@ impl Analyzer<'_> {
             let message = format!("cannot pass more than {MAX_ARGUMENTS} arguments to a function");
             return Err(error_at(SqlState::TOO_MANY_ARGUMENTS, message, call.at));
         }
+
         let types = call.types();
         let names = call.argument_names()?;
         let is_exact = call.syntax.func_variadic;
         let has_outputs = call.is_procedure;
         let shape = CallShape { types: &types, names: &names, is_exact, takes_defaults: true, has_outputs };
         let mut candidates = self.candidates(call.names, shape).map_err(or_at(call.at))?;
+
         // CREATE OR REPLACE may have made the last parameter variadic after a stored text has passed it an array.
         let gets_array = |other: &Candidate| other.variadic_count == 1 && other.function.input_types == types;
         if self.source.is_bound && candidates.iter().any(gets_array) {
@@ -210,9 +217,10 @@ impl Analyzer<'_> {
         {
             return Ok(Meaning::Cast(ty));
         }
+
         let noun = if call.is_procedure { "procedure" } else { "function" };
-        let error = |state, what: &str| {
-            error_at(state, format!("{noun} {} {what}", self.call_signature(call.names, shape)), call.at)
+        let error = |state, fault: &str| {
+            error_at(state, format!("{noun} {} {fault}", self.call_signature(call.names, shape)), call.at)
         };
         let advice = "You might need to add explicit type casts.";
         let hint = match self.choose_function(candidates, shape) {
@@ -268,6 +276,7 @@ impl Analyzer<'_> {
             return Err(error_at(SqlState::WRONG_OBJECT_TYPE, format!("{signature} {verb} a procedure"), call.at)
                 .with_hint(hint));
         }
+
         let message = match (kind, call.aggregate_clause(), &call.syntax.over) {
             (Some(FunctionKind::Aggregate), ..) => return Ok(()),
             (Some(FunctionKind::Window), _, None) => "window function {} requires an OVER clause".to_owned(),
@@ -294,10 +303,11 @@ impl Analyzer<'_> {
         };
         self.check_kind(&call, Some(chosen.function.kind))?;
         let is_aggregate = chosen.function.kind == FunctionKind::Aggregate;
-        let aggregate = is_aggregate.then(|| self.catalog.aggregate(chosen.function.oid)).flatten();
+        let aggregate = if is_aggregate { self.catalog.aggregate(chosen.function.oid) } else { None };
         if let Some(aggregate) = &aggregate {
             self.check_within_group(&mut call, &chosen, aggregate)?;
         }
+
         let ty = self.resolve_call_types(&mut chosen, &call.types(), call.is_procedure)?;
         for (argument, at) in call.args.iter_mut().zip(&chosen.positions) {
             if let ExprKind::NamedArg(named) = &mut argument.kind {
@@ -306,6 +316,7 @@ impl Analyzer<'_> {
         }
         call.args = self.convert_arguments(std::mem::take(&mut call.args), &chosen.types)?;
         let variadic = self.pack_variadic(&mut call, &chosen)?;
+
         let oid = chosen.function.oid;
         let retset = chosen.function.returns_set;
         if retset {
@@ -336,6 +347,7 @@ impl Analyzer<'_> {
         if chosen.variadic_count == 0 || declared == oid::ANY {
             return Ok(is_marked && declared != 0);
         }
+
         let elements = call.args.split_off(call.args.len() - chosen.variadic_count);
         let element = elements[0].ty;
         let at = elements[0].place();
@@ -354,12 +366,14 @@ impl Analyzer<'_> {
             (false, false) => return Err(call.misuse("WITHIN GROUP is required for ordered-set aggregate {}")),
             (false, true) => {}
         }
+
         let name = call.names.join(".");
         let declared = aggregate.direct_arguments;
         if call.syntax.over.is_some() {
             let message = format!("OVER is not supported for ordered-set aggregate {name}");
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, call.at));
         }
+
         let sorted = call.syntax.agg_order.len();
         let is_hypothetical = aggregate.kind == AggregateKind::Hypothetical;
         let direct = call.args.len() - sorted;
@@ -385,6 +399,7 @@ impl Analyzer<'_> {
             let message = format!("function {signature} does not exist");
             return Err(error_at(SqlState::UNDEFINED_FUNCTION, message, call.at).with_hint(hint));
         }
+
         for value in
             (direct.saturating_sub(sorted)..direct).filter(|at| is_hypothetical && chosen.types[*at] == oid::ANY)
         {
@@ -404,6 +419,7 @@ impl Analyzer<'_> {
         if !call.argument_names()?.is_empty() {
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, "aggregates cannot use named arguments", call.at));
         }
+
         let reference = Aggref {
             oid: aggregate.oid,
             kind: aggregate.kind as u8,
@@ -440,6 +456,7 @@ impl Analyzer<'_> {
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, inner.place())
                 .with_hint("You might be able to move the set-returning function into a LATERAL FROM item."));
         }
+
         let window = WindowFunc { oid, args: call.args, winref: 0, star: syntax.agg_star, agg, filter: call.filter };
         self.window_call(window, crate::syntax::required(syntax.over.as_deref())?, ty, call.at)
     }
@@ -456,6 +473,7 @@ fn marked_cast(analyzer: &Analyzer<'_>, mut args: Vec<Expr>) -> Expr {
     } else {
         (CastForm::Explicit, FuncForm::ExplicitCast)
     };
+
     let mut conversion = args.swap_remove(0);
     match &mut conversion.kind {
         ExprKind::Func(call) if !call.args.is_empty() => call.form = call_form,

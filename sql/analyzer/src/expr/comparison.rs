@@ -47,6 +47,7 @@ impl Analyzer<'_> {
             let operand = self.subexpr(right)?;
             return self.operator(&name, None, operand, at);
         };
+
         match node.kind {
             Kind::AEXPR_OP_ANY | Kind::AEXPR_OP_ALL => self.quantified(node, left, right),
             Kind::AEXPR_DISTINCT | Kind::AEXPR_NOT_DISTINCT => self.distinct_from(node, left, right),
@@ -115,11 +116,12 @@ impl Analyzer<'_> {
         if left.is_empty() {
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, "cannot compare rows of zero length", at));
         }
+
         let mut ops = Vec::new();
         for (left, right) in left.into_iter().zip(right) {
             let call = self.operator(name, Some(left), right, at)?;
-            let refuse = |what: String| {
-                error_at(SqlState::DATATYPE_MISMATCH, format!("row comparison operator must {what}"), at)
+            let refuse = |requirement: String| {
+                error_at(SqlState::DATATYPE_MISMATCH, format!("row comparison operator must {requirement}"), at)
             };
             if call.ty != oid::BOOL {
                 return Err(refuse(format!("yield type boolean, not type {}", self.type_text(call.ty))));
@@ -132,6 +134,7 @@ impl Analyzer<'_> {
         if ops.len() == 1 {
             return Ok(ops.remove(0));
         }
+
         let meanings = Vec::from_iter(ops.iter().map(|call| self.btree_meanings(operator_of(call))));
         let members = |strategy: i16| {
             let all = meanings.iter().map(|meanings| meanings.iter().find(|member| member.strategy == strategy));
@@ -143,6 +146,7 @@ impl Analyzer<'_> {
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at)
                 .with_hint("Row comparison operators must be associated with btree operator families."));
         };
+
         let kind = match strategy {
             EQUAL => return Ok(connect(BoolOp::And, ops, at)),
             UNEQUAL => return Ok(connect(BoolOp::Or, ops, at)),
@@ -158,9 +162,9 @@ impl Analyzer<'_> {
     /// Returns the memberships of an operator in B-tree families, or else those of its negator as an equality.
     fn btree_meanings(&self, operator: u32) -> Vec<FamilyOperator> {
         let members = |operator: u32| self.catalog.memberships(operator).into_iter().filter(|row| row.method == BTREE);
-        let own = Vec::from_iter(members(operator));
-        if !own.is_empty() {
-            return own;
+        let memberships = Vec::from_iter(members(operator));
+        if !memberships.is_empty() {
+            return memberships;
         }
         let negator = self.catalog.operator(operator).map_or(0, |row| row.negator);
         members(negator)
@@ -185,6 +189,7 @@ impl Analyzer<'_> {
             Kind::AEXPR_BETWEEN | Kind::AEXPR_BETWEEN_SYM => ([">=", "<="], (BoolOp::And, "AND"), BoolOp::Or),
             _ => (["<", ">"], (BoolOp::Or, "OR"), BoolOp::And),
         };
+
         let at = position(node.location);
         let mut range = |bounds: [&Node; 2]| {
             let test = |(operator, bound)| {
@@ -207,6 +212,7 @@ impl Analyzer<'_> {
         let any = name != ["<>"];
         let value = self.subexpr(value)?;
         let mut items = self.operands(items)?;
+
         // OLD and NEW of a rule lie one level outside of its action, but count as the action's own columns.
         let own_levels = usize::from(self.depth() == 1);
         let is_constant = |item: &Expr| {
@@ -216,6 +222,7 @@ impl Analyzer<'_> {
         };
         let constants = items.iter().filter(|item| is_constant(item));
         let types = Vec::from_iter(std::iter::once(&value).chain(constants).map(|item| item.ty));
+
         let mut result = None;
         if types.len() > 2
             && let Some(element) = self.find_common_type(&types).filter(|ty| *ty != oid::RECORD)
@@ -226,6 +233,7 @@ impl Analyzer<'_> {
             let array = Expr::new(ExprKind::Array { element, multidims: false, elements }, ty);
             result = Some(self.array_operator(&name, any, value.clone(), array, at)?);
         }
+
         let mut tests = Vec::from_iter(result);
         for item in items {
             let test = self.compare(&name, value.clone(), item, at)?;
@@ -247,11 +255,13 @@ impl Analyzer<'_> {
             let null = Expr::null(operand.ty);
             return self.distinct_values(&name, [operand, null], not, at);
         }
+
         let mut left = self.subexpr(left)?;
         let mut right = self.subexpr(right)?;
         let (ExprKind::Row(ones, _), ExprKind::Row(others, _)) = (&mut left.kind, &mut right.kind) else {
             return self.distinct_values(&name, [left, right], not, at);
         };
+
         check_row_lengths(ones, others, at)?;
         let tests =
             ones.drain(..).zip(others.drain(..)).map(|pair| self.distinct_values(&name, pair.into(), false, at));

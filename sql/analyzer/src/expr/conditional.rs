@@ -21,6 +21,7 @@ impl Analyzer<'_> {
             *operand = self.resolve_unknown(operand.take())?;
             self.assign_collations(operand)?;
         }
+
         let mut conditions = Vec::new();
         let mut results = Vec::new();
         for branch in nodes(&node.args) {
@@ -35,12 +36,14 @@ impl Analyzer<'_> {
             results.push(self.operand(branch.result.as_ref())?);
         }
         let default = node.defresult.as_ref().map_or(Ok(Expr::null(oid::UNKNOWN)), |result| self.subexpr(result))?;
+
         // ELSE has the first say in the choice of the type.
         let ty = self.common_type(&Vec::from_iter(std::iter::once(&default).chain(&results)), "CASE")?;
         let default = self.coerce_to_common_type(default, ty, "CASE/ELSE")?;
         let results = results.into_iter().map(|result| self.coerce_to_common_type(result, ty, "CASE/WHEN"));
         let results = results.collect::<Result<Vec<_>>>()?;
         self.check_no_set_call(set_calls, "CASE")?;
+
         let typmod = common_typmod(&Vec::from_iter(std::iter::once(&default).chain(&results)), ty);
         let case = Case {
             arg: arg.map(Box::new),

@@ -32,6 +32,7 @@ impl Analyzer<'_> {
         let is_nested = nodes(&node.elements).any(|item| matches!(item, Node::A_ArrayExpr(_)));
         let multidims =
             is_nested || items.iter().any(|item| !is_vector(item.ty) && self.element_type(item.ty).is_some());
+
         let (ty, element, elements) = match target {
             Some((ty, ..)) if is_vector(ty) && (multidims || items.is_empty()) => {
                 let message = format!("array is not a valid {}", self.type_text(ty));
@@ -52,6 +53,7 @@ impl Analyzer<'_> {
                 (ty, element, items.into_iter().map(convert).collect::<Result<Vec<_>>>()?)
             }
         };
+
         let typmod = common_typmod(&Vec::from_iter(&elements), if multidims { ty } else { element });
         Ok(Expr::new(ExprKind::Array { element, multidims, elements }, ty).with_typmod(typmod).at(at))
     }

@@ -80,6 +80,7 @@ pub(super) fn target(definer: &mut Definer<'_>, node: &Node) -> Result<Option<u3
         Node::AlterTableStmt(alter) => (&alter.relation, alter.missing_ok),
         _ => return Err(unexpected_statement()),
     };
+
     let name = required(relation.as_deref())?;
     let relation = match open(&definer.analyzer, name) {
         Err(error) if missing_ok && error.state() == SqlState::UNDEFINED_TABLE => {
@@ -89,9 +90,10 @@ pub(super) fn target(definer: &mut Definer<'_>, node: &Node) -> Result<Option<u3
             )));
             return Ok(None);
         }
-        found => found?,
+        result => result?,
     };
     check_not_system(&relation)?;
+
     Ok(object_of(match node {
         Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_RULE => {
             rule::renamed(&definer.analyzer, &relation, rename.subname.as_deref().unwrap_or_default())?
@@ -114,11 +116,13 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &Node) -> 
         let view = open(analyzer, &range_var(list))?;
         return view::check_is_view(&view).map(|()| Address::relation(view.oid));
     }
+
     let member = names(list).pop().unwrap_or_default();
     let Some((_, qualifier @ [_, ..])) = list.split_last() else {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "must specify relation and object name"));
     };
     let relation = open(analyzer, &range_var(&qualifier.to_vec()))?;
+
     let missing = |state, kind: &str, link: &str| {
         Error::new(state, format!("{kind} \"{member}\" {link} \"{}\" does not exist", relation.name))
     };

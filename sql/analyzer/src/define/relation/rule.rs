@@ -47,9 +47,11 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
             _ => return Err(wrong_kind(&table, format!("relation \"{}\" cannot have rules", table.name))),
         }
     }
+
     let Some((event, ..)) = EVENTS.into_iter().find(|(_, command)| *command == create.event) else {
         return replace_query(&mut definer.analyzer, &table, create);
     };
+
     let name = name.to_owned();
     let relation = table.oid;
     let is_instead = create.instead;
@@ -65,6 +67,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
         let Node::RuleStmt(bound) = whole.node()? else { return Err(unexpected_statement()) };
         rule.condition = bound.whereClause.clone().map(|node| StoredSql::parsed(node, &text, &[]));
         rule.actions = nodes(&bound.actions).map(|node| StoredSql::parsed(node.clone(), &text, &[])).collect();
+
         check_name(&rule.name, &table)?;
         if let Some(old) = member_named::<Rule>(&definer.analyzer, table.oid, &rule.name) {
             let old = definer.analyzer.catalog.definition(old.oid).filter(|_| create.replace);
@@ -72,6 +75,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
             definition.retain::<Rule>(|_| false);
         }
     }
+
     definition.push(Rule { oid: oids::oid_of_relation(definition.id), ..rule });
     Ok(definition)
 }
@@ -83,7 +87,8 @@ fn check_name(name: &str, table: &Relation) -> Result<()> {
 
 /// Runs CREATE RULE … ON SELECT, which can only replace the query of a view.
 fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt) -> Result<Definition> {
-    let (Some(stored), name) = (&view.view, &view.name) else {
+    let name = &view.name;
+    let Some(stored) = &view.view else {
         return Err(wrong_kind(view, format!("relation \"{}\" cannot have ON SELECT rules", view.name)));
     };
     let select = match &create.actions[..] {
@@ -96,19 +101,21 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
         [Some(select @ Node::SelectStmt(_))] if create.instead => select,
         _ => return Err(unsupported("rules on SELECT must have action INSTEAD SELECT")),
     };
+
     let (query, sql) = view::bind_query(analyzer, select)?;
     if create.whereClause.is_some() {
         return Err(unsupported("event qualifications are not implemented for rules on SELECT"));
     }
+
     let mut columns = view.columns.iter();
     for (number, target) in (1..).zip(query.outputs()) {
         let column = columns.next().ok_or_else(|| invalid("SELECT rule's target list has too many entries"))?;
         let value = &target.expr;
         let is_sized = target.expr.typmod.min(column.typmod) >= 0;
         let types = || {
-            let own = analyzer.typmod_text(value.ty, value.typmod);
-            let wanted = analyzer.typmod_text(column.ty, column.typmod);
-            format!("SELECT target entry has type {own}, but column has type {wanted}.")
+            let actual = analyzer.typmod_text(value.ty, value.typmod);
+            let expected = analyzer.typmod_text(column.ty, column.typmod);
+            format!("SELECT target entry has type {actual}, but column has type {expected}.")
         };
         let (property, detail) = match () {
             () if target.name != column.name => {
@@ -122,6 +129,7 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
             format!("SELECT rule's target entry {number} has different {property} from column \"{}\"", column.name);
         return Err(invalid(message).with_detail(detail));
     }
+
     if columns.next().is_some() {
         return Err(invalid("SELECT rule's target list has too few entries"));
     } else if !create.replace {
@@ -129,6 +137,7 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
     } else if create.rulename.as_deref() != Some(VIEW_RULE) {
         return Err(invalid(format!("view rule for \"{name}\" must be named \"{VIEW_RULE}\"")));
     }
+
     let mut definition = Definition::clone(required(analyzer.catalog.definition(view.oid).as_deref())?);
     view::set_rows(&mut definition, Relation { view: Some(View { query: sql, rule: stored.rule }), ..view.clone() });
     Ok(definition)
@@ -181,6 +190,7 @@ fn body_text(deparser: &Deparser<'_>, table: u32, body: &RuleBody) -> Result<Str
             },
         });
     }
+
     let condition = body.condition.as_ref().map(|condition| deparser.expression(condition, rows)).transpose()?;
     let condition = condition.map(|text| format!(" WHERE {text}")).unwrap_or_default();
     Ok(format!("CREATE RULE r AS ON UPDATE TO t{condition} DO ({})", actions.join("; ")))
@@ -192,16 +202,18 @@ pub(super) fn write(writer: &mut Writer<'_>, rule: &Rule) -> Result<()> {
     let session = SessionSnapshot::without_path();
     let body = Analyzer::new(old, &session).stored_rule(rule, &table)?;
     let deparser = Deparser::stored(writer.new).analysed_under(old);
+
     writer.identify(ObjectKind::Rule, now.namespace, &rule.name)?;
     writer.stored.object.rule_of = oids::table_of(table.oid);
     writer.push(deparser.rule_definition(rule)?);
-    let own = Address::new(PG_REWRITE, rule.oid);
-    writer.depend(own, DependencyKind::Auto, [Address::relation(table.oid)]);
+
+    let address = Address::new(PG_REWRITE, rule.oid);
+    writer.depend(address, DependencyKind::Auto, [Address::relation(table.oid)]);
     let of_condition =
         body.condition.iter().flat_map(|condition| references::of_expression(&**old, condition, Some(table.oid)));
     let of_actions =
         body.actions.iter().flatten().flat_map(|action| references::of_query(&**old, action, Some(table.oid)));
     let used = std::collections::BTreeSet::from_iter(of_condition.chain(of_actions));
-    writer.depend(own, DependencyKind::Normal, used);
+    writer.depend(address, DependencyKind::Normal, used);
     Ok(())
 }

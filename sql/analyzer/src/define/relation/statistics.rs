@@ -40,12 +40,14 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
             _ => unsupported("only a single relation is allowed in CREATE STATISTICS"),
         });
     };
+
     let table = open(&definer.analyzer, from)?;
     let written = names(&create.defnames);
     if !matches!(table.kind, RelationKind::Table | RelationKind::Partitioned | RelationKind::MaterializedView) {
         return Err(wrong_kind(&table, format!("cannot define statistics for relation \"{}\"", table.name)));
     }
     check_not_system(&table)?;
+
     let mut row = Statistics {
         oid: definer.first_oid(),
         relation: table.oid,
@@ -64,6 +66,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
             return Ok(Definition::default());
         }
     }
+
     if create.exprs.len() > MAX_KEYS {
         return Err(Error::new(
             SqlState::TOO_MANY_COLUMNS,
@@ -76,12 +79,14 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
         let key = if has_repeated_expression { "expression" } else { "column name" };
         return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("duplicate {key} in statistics definition")));
     }
+
     if written.is_empty() {
         let label = |number: usize| if number == 0 { "stat".to_owned() } else { format!("stat{number}") };
         let mut candidates =
             (0..).map(|number| crate::ddl::make_object_name([&table.name, &labels.join("_")], &label(number)));
         row.name = candidates.find(|name| named(&definer.analyzer, row.namespace, name).is_none()).unwrap_or_default();
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push(row);
     Ok(definition)
@@ -124,6 +129,7 @@ fn read_keys(
             }
             (name, None) => name.unwrap_or_default(),
         };
+
         let (_, column) = table.column_named(name).ok_or_else(|| {
             if SYSTEM_COLUMNS.contains(&name) {
                 system_column()
@@ -137,6 +143,7 @@ fn read_keys(
         row.columns.push(name.to_owned());
     }
     row.columns.sort_by_key(|name| table.column_named(name).map(|(at, _)| at));
+
     for tree in &trees {
         let analyzer = &definer.analyzer;
         if find_column(tree, |number| table.column(number).is_some_and(|column| column.is_virtual)).is_some() {
@@ -180,12 +187,13 @@ fn read_kinds(written: &[&str], row: &Statistics) -> Result<Vec<u8>> {
             "when building statistics on a single expression, statistics kinds may not be specified",
         ));
     }
-    if let Some(unknown) = written.iter().find(|name| KINDS.iter().all(|(_, known)| known != *name)) {
+    if let Some(unknown) = written.iter().find(|name| KINDS.iter().all(|(_, kind)| kind != *name)) {
         return Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized statistics kind \"{unknown}\"")));
     }
     if keys == 1 && row.expressions.is_empty() {
         return Err(invalid("extended statistics require at least 2 columns"));
     }
+
     let kinds = KINDS.into_iter().filter(|(_, name)| keys > 1 && (written.is_empty() || written.contains(name)));
     Ok(kinds.map(|(letter, _)| letter).chain((!row.expressions.is_empty()).then_some(b'e')).collect())
 }
@@ -222,19 +230,17 @@ pub(super) fn alter(definer: &mut Definer<'_>, row: &mut Statistics, node: &Node
         row.name = name;
         return Ok(());
     };
+
     row.target = match alter.stxstattarget {
         Some(Node::Integer(low)) if low < -1 => {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("statistics target {low} is too low")));
         }
-        Some(Node::Integer(target @ 0..)) => {
-            Some(i16::try_from(target).ok().filter(|target| *target <= MAX_TARGET).unwrap_or_else(|| {
-                definer.notice(Error::new(
-                    SqlState::INVALID_PARAMETER_VALUE,
-                    format!("lowering statistics target to {MAX_TARGET}"),
-                ));
-                MAX_TARGET
-            }))
+        Some(Node::Integer(target)) if target > i32::from(MAX_TARGET) => {
+            let message = format!("lowering statistics target to {MAX_TARGET}");
+            definer.notice(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            Some(MAX_TARGET)
         }
+        Some(Node::Integer(target @ 0..)) => i16::try_from(target).ok(),
         _ => None,
     };
     Ok(())
@@ -245,7 +251,8 @@ pub(super) fn write(writer: &mut Writer<'_>, row: &Statistics) -> Result<()> {
     let old = writer.old;
     let session = SessionSnapshot::without_path();
     let deparser = Deparser::stored(writer.new).analysed_under(old);
-    let own = Address::new(PG_STATISTIC_EXT, row.oid);
+    let address = Address::new(PG_STATISTIC_EXT, row.oid);
+
     let name = writer.identify(ObjectKind::Statistics, row.namespace, &row.name)?;
     let mut used = column_addresses(&table, &row.columns);
     writer.stored.object.tables.extend(oids::table_of(table.oid));
@@ -257,10 +264,15 @@ pub(super) fn write(writer: &mut Writer<'_>, row: &Statistics) -> Result<()> {
         let tree = analyze_stored(&mut Analyzer::new(old, &session), sql, Place::StatisticsExpression, scope)?;
         used.extend(references::of_expression(&**old, &tree, Some(table.oid)));
     }
+
     let (of_table, others): (Vec<_>, Vec<_>) =
         used.into_iter().partition(|used| used.whole() == Address::relation(table.oid));
-    writer.depend(own, DependencyKind::Auto, of_table);
-    writer.depend(own, DependencyKind::Normal, others.into_iter().chain([Address::new(PG_NAMESPACE, row.namespace)]));
+    writer.depend(address, DependencyKind::Auto, of_table);
+    writer.depend(
+        address,
+        DependencyKind::Normal,
+        others.into_iter().chain([Address::new(PG_NAMESPACE, row.namespace)]),
+    );
     writer.push(deparser.statistics_definition(row)?);
     if let Some(target) = row.target {
         writer.push(format!("ALTER STATISTICS {name} SET STATISTICS {target}"));

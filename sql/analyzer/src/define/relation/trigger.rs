@@ -51,11 +51,13 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
         columns: names(&create.columns).into_iter().map(str::to_owned).collect(),
         ..Trigger::default()
     };
+
     let is_new = !definer.is_loading();
     let mut definition = Definition::new(definer.id);
     if is_new {
         check_timing(&table, &trigger, create.whenClause.is_some())?;
     }
+
     let referenced = create.constrrel.as_deref().map(|name| open(&definer.analyzer, name)).transpose()?;
     read_transitions(&table, &mut trigger, create, is_new)?;
     trigger.condition = match &create.whenClause {
@@ -63,6 +65,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
         node => node.as_ref().map(|node| definer.unbound(node)),
     };
     trigger.function = find_function(&definer.analyzer, &names(&create.funcname))?;
+
     if is_new {
         if let Some(old) = check_replacement(&definer.analyzer, &table, &trigger.name, create.replace)? {
             definition = Definition::clone(required(definer.analyzer.catalog.definition(old).as_deref())?);
@@ -70,6 +73,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
         }
         check_columns(&table, &trigger.columns)?;
     }
+
     trigger.oid = oids::oid_of_relation(definition.id);
     trigger.constraint = create.isconstraint.then(|| TriggerConstraint {
         oid: trigger.oid + 1,
@@ -102,6 +106,7 @@ fn check_timing(table: &Relation, trigger: &Trigger, has_condition: bool) -> Res
         RelationKind::Table | RelationKind::Partitioned | RelationKind::View => check_not_system(table)?,
         _ => return Err(wrong_kind(table, format!("relation \"{}\" cannot have triggers", table.name))),
     }
+
     let problems = [
         (is_row && trigger.has(Trigger::TRUNCATE), "TRUNCATE FOR EACH ROW triggers are not supported"),
         (is_instead && !is_row, "INSTEAD OF triggers must be FOR EACH ROW"),
@@ -118,6 +123,7 @@ fn read_transitions(table: &Relation, trigger: &mut Trigger, create: &CreateTrig
         if is_new {
             check_transition(table, trigger, transition.isTable)?;
         }
+
         let (word, event, events) =
             if transition.isNew { ("NEW", Trigger::INSERT, "an INSERT") } else { ("OLD", Trigger::DELETE, "a DELETE") };
         if trigger.flags & (event | Trigger::UPDATE) == 0 {
@@ -128,6 +134,7 @@ fn read_transitions(table: &Relation, trigger: &mut Trigger, create: &CreateTrig
             return Err(invalid(format!("{word} TABLE cannot be specified multiple times")));
         }
     }
+
     if trigger.old_table.is_some() && trigger.old_table == trigger.new_table {
         return Err(invalid("OLD TABLE name and NEW TABLE name cannot be the same"));
     }
@@ -195,6 +202,7 @@ fn bind_condition(
             _ => return None,
         })
     };
+
     if let Some(error) = condition.find(0, &mut |part, _| Some(problem(part)?.with_position(part.location))) {
         return Err(error);
     }
@@ -258,12 +266,16 @@ pub(super) fn find(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Res
         let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
         return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
     };
+
     let deparser = Deparser::display(analyzer.catalog, analyzer.session, false);
     let describe = |table: u32| Ok::<_, Error>(format!("trigger {name} on table {}", deparser.relation_name(table)?));
-    let own = describe(table.oid)?;
+    let inherited_trigger = describe(table.oid)?;
     let above = describe(holder.oid)?;
-    Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {own} because {above} requires it"))
-        .with_hint(format!("You can drop {above} instead.")))
+    Err(Error::new(
+        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("cannot drop {inherited_trigger} because {above} requires it"),
+    )
+    .with_hint(format!("You can drop {above} instead.")))
 }
 
 /// Like [`find`], for ALTER TRIGGER.
@@ -309,18 +321,23 @@ pub(super) fn write(writer: &mut Writer<'_>, trigger: &Trigger) -> Result<()> {
     let old = writer.old;
     let session = SessionSnapshot::without_path();
     let deparser = Deparser::stored(writer.new).analysed_under(old);
-    let own = Address::new(PG_TRIGGER, trigger.oid);
+    let address = Address::new(PG_TRIGGER, trigger.oid);
     let name = identifier(&trigger.name);
     let on = deparser.relation_name(table.oid)?;
     let updated = column_addresses(&table, &trigger.columns);
+
     writer.identify(ObjectKind::Trigger, now.namespace, &trigger.name)?;
     writer.stored.object.rule_of = oids::table_of(table.oid);
-    writer.depend(own, DependencyKind::Auto, [Address::relation(table.oid)]);
-    writer.depend(own, DependencyKind::Normal, updated.into_iter().chain([Address::new(PG_PROC, trigger.function)]));
+    writer.depend(address, DependencyKind::Auto, [Address::relation(table.oid)]);
+    writer.depend(
+        address,
+        DependencyKind::Normal,
+        updated.into_iter().chain([Address::new(PG_PROC, trigger.function)]),
+    );
     if let Some(constraint) = trigger.constraint {
-        writer.depend(Address::new(PG_CONSTRAINT, constraint.oid), DependencyKind::Internal, [own]);
+        writer.depend(Address::new(PG_CONSTRAINT, constraint.oid), DependencyKind::Internal, [address]);
         writer.depend(
-            own,
+            address,
             DependencyKind::Auto,
             (constraint.referenced != 0).then(|| Address::relation(constraint.referenced)),
         );
@@ -328,13 +345,14 @@ pub(super) fn write(writer: &mut Writer<'_>, trigger: &Trigger) -> Result<()> {
     if let Some(sql) = &trigger.condition {
         let scope = ExpressionScope::OldAndNew(&table);
         let condition = analyze_stored(&mut Analyzer::new(old, &session), sql, Place::TriggerWhen, scope)?;
-        writer.depend(own, DependencyKind::Normal, references::of_expression(&**old, &condition, Some(table.oid)));
+        writer.depend(address, DependencyKind::Normal, references::of_expression(&**old, &condition, Some(table.oid)));
     }
+
     writer.push(deparser.trigger_definition(trigger)?);
     for (only, state, before) in
         [("", trigger.enabled_in_partitions, b'O'), ("ONLY ", trigger.enabled, trigger.enabled_in_partitions)]
     {
-        if let Some((.., verb)) = STATES.into_iter().find(|known| known.0 == state && state != before) {
+        if let Some((.., verb)) = STATES.into_iter().find(|entry| entry.0 == state && state != before) {
             writer.push(format!("ALTER TABLE {only}{on} {verb} TRIGGER {name}"));
         }
     }

@@ -54,6 +54,7 @@ pub(super) fn bind_query(analyzer: &mut Analyzer<'_>, node: &Node) -> Result<(Qu
     {
         return Err(unsupported("views must not contain SELECT INTO"));
     }
+
     let query = analyzer.statement(node)?;
     if query.ctes.iter().any(|cte| cte.query.modify.is_some()) {
         return Err(unsupported("views must not contain data-modifying statements in WITH"));
@@ -71,6 +72,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
     } else {
         bind_query(&mut definer.analyzer, node)?
     };
+
     let mut options = read_options(&create.options)?;
     match create.withCheckOption {
         ViewCheckOption::LOCAL_CHECK_OPTION => options.push("check_option=local".to_owned()),
@@ -80,6 +82,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
     if !definer.is_loading() {
         check_updatable(&definer.analyzer, &options, &query)?;
     }
+
     let columns = columns_of(&query, &names(&create.aliases))?;
     let name = target.relname.as_deref().unwrap_or_default();
     let namespace = choose_namespace(definer, target, &query)?;
@@ -91,6 +94,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
         options,
         ..Relation::default()
     };
+
     let mut definition = Definition::new(definer.id);
     if !definer.is_loading() {
         check_columns(&definer.analyzer, &view.columns)?;
@@ -100,8 +104,10 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
             None => check_name_is_free(&definer.analyzer, namespace, name, None)?,
         }
     }
+
     view.oid = oids::oid_of_relation(definition.id);
-    (view.row_type, view.view) = (oids::row_type(view.oid), Some(View { rule: view.oid + RULE_OFFSET, query: sql }));
+    view.row_type = oids::row_type(view.oid);
+    view.view = Some(View { rule: view.oid + RULE_OFFSET, query: sql });
     set_rows(&mut definition, view);
     Ok(definition)
 }
@@ -119,6 +125,7 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
     if target.relpersistence == b'u' {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "views cannot be unlogged because they do not have storage"));
     }
+
     let catalog = definer.analyzer.catalog;
     let mut reads_temporary = false;
     visit_queries(query, &mut |query| {
@@ -129,6 +136,7 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
         let message = format!("view \"{name}\" will be a temporary view");
         definer.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice());
     }
+
     match schema {
         _ if !reads_temporary && target.relpersistence != b't' => definer.creation_namespace(schema),
         Some(schema) if schema != "pg_temp" && !schema.starts_with("pg_temp_") => {
@@ -195,6 +203,7 @@ fn replace(analyzer: &Analyzer<'_>, old: &Relation, new: &mut Relation) -> Resul
     if new.columns.len() < old.columns.len() {
         return Err(invalid("cannot drop columns from view".to_owned()));
     }
+
     for (was, now) in old.columns.iter().zip(&mut new.columns) {
         let name = &was.name;
         if *name != now.name {
@@ -302,7 +311,9 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             let mut commands = Vec::from_iter(commands);
             // DROP DEFAULT runs before the other actions.
             commands.sort_by_key(|command| command.def.is_some());
-            commands.into_iter().try_for_each(|command| run_command(definer, &mut view, command))?;
+            for command in commands {
+                run_command(definer, &mut view, command)?;
+            }
         }
         _ => {
             let (namespace, name) = definer.moved(node, view.namespace, &view.name)?;
@@ -331,6 +342,7 @@ fn run_command(definer: &mut Definer<'_>, view: &mut Relation, command: &AlterTa
             } else if elements(list).any(|option| option.arg.is_some()) {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
             }
+
             if definer.is_loading() {
                 return Ok(());
             }
@@ -380,6 +392,7 @@ pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
     let deparser = Deparser::stored(writer.new).analysed_under(old);
     let name = writer.identify(ObjectKind::View, view.namespace, &view.name)?;
     let query = analyze_query(&mut analyzer, &stored.query)?;
+
     let list = |keyword: &str, items: Vec<String>| {
         if items.is_empty() { String::new() } else { format!("{keyword} ({})", items.join(", ")) }
     };
@@ -387,23 +400,25 @@ pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
     let options = view.options.iter().map(|option| split_option(option));
     let options = list(" WITH", options.map(|(name, value)| format!("{name}={}", literal(value))).collect());
     writer.push(format!("CREATE VIEW {name}{columns}{options} AS {}", deparser.view_query(&query, &[])?));
-    let own = Address::relation(view.oid);
+
+    let address = Address::relation(view.oid);
     let rule = Address::new(PG_REWRITE, stored.rule);
     let row_type = Address::new(PG_TYPE, view.row_type);
-    writer.depend(own, DependencyKind::Normal, [Address::new(PG_NAMESPACE, view.namespace)]);
-    writer.depend(row_type, DependencyKind::Internal, [own]);
+    writer.depend(address, DependencyKind::Normal, [Address::new(PG_NAMESPACE, view.namespace)]);
+    writer.depend(row_type, DependencyKind::Internal, [address]);
     writer.depend(Address::new(PG_TYPE, oids::row_type_array(view.oid)), DependencyKind::Internal, [row_type]);
-    writer.depend(rule, DependencyKind::Internal, [own]);
+    writer.depend(rule, DependencyKind::Internal, [address]);
     writer.depend(rule, DependencyKind::Normal, references::of_query(&**old, &query, None));
+
     for (number, column) in (1..).zip(&view.columns) {
         let used = [Address::new(PG_TYPE, column.ty), Address::new(PG_COLLATION, column.collation)];
         let used = used.into_iter().filter(|used| object_of(used.oid).is_some());
-        writer.depend(Address { column: number, ..own }, DependencyKind::Normal, used);
+        writer.depend(Address { column: number, ..address }, DependencyKind::Normal, used);
         if let Some(default) = &column.default {
             let value = analyzer.stored(default, |analyzer| analyze_default(analyzer, column, default.node()?))?;
             let text = deparser.expression(&value, Rows::None)?;
             writer.push(format!("ALTER VIEW {name} ALTER COLUMN {} SET DEFAULT {text}", identifier(&column.name)));
-            writer.depend(own, DependencyKind::Normal, references::of_expression(&**old, &value, None));
+            writer.depend(address, DependencyKind::Normal, references::of_expression(&**old, &value, None));
         }
     }
     Ok(())

@@ -26,6 +26,7 @@ fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: 
     let (ty, typmod) = definer.analyzer.type_name(type_name).map_err(|error| error.with_position(None))?;
     let row = found(definer.catalog().type_of(ty))?;
     let invalid = |message: String| Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+
     let mut collation = row.collation;
     if let Some(clause) = &column.collClause {
         collation = definer.analyzer.collation_name(&names(&clause.collname), None)?;
@@ -37,6 +38,7 @@ fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: 
             return Err(not_yet("a collation with a locale on an attribute of a type"));
         }
     }
+
     if number > MAX_ATTRIBUTES {
         return Err(Error::new(
             SqlState::TOO_MANY_COLUMNS,
@@ -56,6 +58,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
         [&written.catalogname, &written.schemaname, &written.relname].into_iter().flatten().map(|part| &**part),
     );
     let (namespace, name) = super::creation_name(definer, &parts)?;
+
     let mut columns = Vec::<Attribute>::new();
     for (number, node) in (1..).zip(nodes(&create.coldeflist)) {
         let Node::ColumnDef(column) = node else { continue };
@@ -65,6 +68,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
         }
         columns.push(attribute(definer, column, name, number)?);
     }
+
     if !definer.is_loading() && definer.catalog().relation_named(namespace, name).is_some() {
         return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
     }
@@ -73,6 +77,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
             .with_detail("System catalog modifications are currently disallowed."));
     }
+
     let oid = definer.first_oid();
     let mut definition = Definition::new(definer.id);
     let row_type = oids::row_type(oid);
@@ -91,8 +96,8 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
     Ok(definition)
 }
 
-/// Returns whether a value of the type `ty` is or contains one of the type `wanted`.
-fn contains(catalog: &dyn Catalog, ty: u32, wanted: u32) -> bool {
+/// Returns whether a value of the type `ty` is or contains one of the type `target`.
+fn contains(catalog: &dyn Catalog, ty: u32, target: u32) -> bool {
     let Some(row) = catalog.type_of(ty).filter(|_| oids::definer_of_type(ty).is_some()) else { return false };
     let fields = row.relation().and_then(|oid| catalog.relation(oid));
     let inner = [
@@ -103,7 +108,7 @@ fn contains(catalog: &dyn Catalog, ty: u32, wanted: u32) -> bool {
     ];
     let mut parts =
         inner.into_iter().flatten().chain(fields.iter().flat_map(|fields| &fields.columns).map(|column| column.ty));
-    ty == wanted || parts.any(|part| contains(catalog, part, wanted))
+    ty == target || parts.any(|part| contains(catalog, part, target))
 }
 
 fn taken(relation: &Relation, name: &str) -> Error {
@@ -131,6 +136,7 @@ fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTabl
         (AlterTableType::AT_AlterColumnType, Some(at)) => relation.columns[at].number,
         _ => return Err(wrong_type(format!("\"{}\" is a composite type", relation.name))),
     };
+
     let new = attribute(definer, required(column)?, name, number)?;
     if !definer.is_loading() && contains(&**definer.catalog(), new.ty, relation.row_type) {
         let message = format!(
@@ -139,6 +145,7 @@ fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTabl
         );
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+
     relation.last_attribute = relation.last_attribute.max(number);
     match at {
         Some(at) => relation.columns[at] = new,
@@ -157,7 +164,10 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
     commands.sort_by_key(|command| {
         (command.subtype != AlterTableType::AT_DropColumn, command.subtype == AlterTableType::AT_AddColumn)
     });
-    commands.into_iter().try_for_each(|command| apply(definer, relation, command))?;
+    for command in commands {
+        apply(definer, relation, command)?;
+    }
+
     let numbers = Vec::from_iter(relation.columns.iter().map(|column| column.number as u32));
     definition.retain::<Comment>(|comment| comment.subject.column == 0 || numbers.contains(&comment.subject.column));
     Ok(())
@@ -198,7 +208,10 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, relation: &Relation) ->
             writer.deparser().type_name(column.ty, column.typmod)?
         ));
     }
+
     writer.push(format!("CREATE TYPE {name} AS ({})", attributes.join(", ")));
-    writer.stored.statements.extend((!drops.is_empty()).then(|| format!("ALTER TYPE {name} {}", drops.join(", "))));
+    if !drops.is_empty() {
+        writer.stored.statements.push(format!("ALTER TYPE {name} {}", drops.join(", ")));
+    }
     Ok(())
 }

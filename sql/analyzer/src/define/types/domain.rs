@@ -49,6 +49,7 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
     if definer.is_loading() {
         return Ok((!matches!(node, Node::A_Const(constant) if constant.isnull)).then(|| definer.unbound(node)));
     }
+
     let analyzer = &mut definer.analyzer;
     let value = analyzer.expr(node, Place::ColumnDefault)?;
     let actual = value.ty;
@@ -63,7 +64,11 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
         .with_hint("You will need to rewrite or cast the expression.")
     })?;
     analyzer.assign_collations(&mut value)?;
-    (!is_null(&value)).then(|| definer.bound(&value)).transpose()
+
+    if is_null(&value) {
+        return Ok(None);
+    }
+    definer.bound(&value).map(Some)
 }
 
 /// Adds a CHECK or NOT NULL constraint to the domain with this oid and name.
@@ -75,10 +80,10 @@ fn add_constraint(
 ) -> Result<()> {
     let is_taken = |name: &str| domain.constraints.iter().any(|other| other.name == name);
     let constraint_name = match constraint.conname.as_deref() {
-        Some(own) if is_taken(own) => {
-            return Err(duplicate(format!("constraint \"{own}\" for domain \"{name}\" already exists")));
+        Some(written) if is_taken(written) => {
+            return Err(duplicate(format!("constraint \"{written}\" for domain \"{name}\" already exists")));
         }
-        Some(own) => own.to_owned(),
+        Some(written) => written.to_owned(),
         None => {
             let label = if constraint.raw_expr.is_some() { "check" } else { "not_null" };
             let labels = std::iter::once(label.to_owned()).chain((1..).map(|number| format!("{label}{number}")));
@@ -87,6 +92,7 @@ fn add_constraint(
             generated.find(|name| !is_taken(name)).unwrap_or_default()
         }
     };
+
     let check = match &constraint.raw_expr {
         Some(node) if definer.is_loading() => Some(definer.unbound(node)),
         Some(node) => {
@@ -96,6 +102,7 @@ fn add_constraint(
         }
         None => None,
     };
+
     let oid = domain.constraints.iter().map(|other| other.oid).fold(oid, u32::max) + 1;
     domain.constraints.push(DomainConstraint {
         oid,
@@ -148,6 +155,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
     if base_row.kind_code() == b'p' {
         return mismatch(format!("\"{}\" is not a valid base type for a domain", written_type(type_name)));
     }
+
     let collation = match &create.collClause {
         Some(clause) => definer.analyzer.collation_name(&names(&clause.collname), position(clause.location))?,
         None => base_row.collation,
@@ -155,6 +163,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
     if collation != 0 && base_row.collation == 0 {
         return mismatch(format!("collations are not supported by type {}", definer.analyzer.type_text(base)));
     }
+
     let inherited = base_row.domain().and_then(|base| base.default.clone());
     let mut domain = Domain {
         base,
@@ -163,6 +172,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
         default: inherited,
         constraints: Vec::new(),
     };
+
     let clauses = Vec::from_iter(
         nodes(&create.constraints)
             .filter_map(|node| if let Node::Constraint(clause) = node { Some(&**clause) } else { None }),
@@ -173,11 +183,13 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
             domain.default = default(definer, name, &domain, required(clause.raw_expr.as_ref())?)?;
         }
     }
+
     let array = definer.first_oid();
     let oid = definer.first_oid() + 1;
     for clause in clauses.iter().filter(|clause| matches!(clause.contype, C::CONSTR_CHECK | C::CONSTR_NOTNULL)) {
         add_constraint(definer, (oid, name), &mut domain, clause)?;
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push_with_array(Type { array, collation, ..Type::new_domain(oid, namespace, name, &base_row, domain) });
     Ok(definition)
@@ -197,6 +209,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
     let constraint = alter.name.as_deref().unwrap_or_default();
     let at = domain.constraints.iter().position(|other| other.name == constraint);
     let not_null = Constraint { contype: C::CONSTR_NOTNULL, ..Constraint::default() };
+
     match (alter.subtype, &alter.def, at) {
         (Action::AD_AlterDefault, None, _) => domain.default = None,
         (Action::AD_AlterDefault, Some(node), _) => {
@@ -207,7 +220,9 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
         (Action::AD_DropNotNull, ..) => domain.constraints.retain(|other| other.check.is_some()),
         (_, Some(Node::Constraint(mark)), _) if definer.is_loading() => {
             let marked = domain.constraints.iter_mut().filter(|other| Some(&*other.name) == mark.conname.as_deref());
-            marked.for_each(|other| other.is_validated = false);
+            for other in marked {
+                other.is_validated = false;
+            }
         }
         (_, Some(Node::Constraint(new)), _) if new.contype == C::CONSTR_NOTNULL && domain.is_not_null() => {}
         (_, Some(Node::Constraint(new)), _) => add_constraint(definer, (oid, name), domain, new)?,
@@ -223,6 +238,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
         }
         (_, _, Some(at)) => domain.constraints[at].is_validated = true,
     }
+
     let left = Vec::from_iter(domain.constraints.iter().map(|constraint| constraint.oid));
     definition
         .retain::<Comment>(|comment| comment.subject.class != PG_CONSTRAINT || left.contains(&comment.subject.oid));
@@ -251,6 +267,7 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, row: &Type, domain: &Do
         if base.ends_with("[]") { "[]".repeat(domain.dimensions.max(1) as usize - 1) } else { String::new() };
     let collate = super::collate_clause(writer, address, domain.base, row.collation)?;
     let mut text = format!("CREATE DOMAIN {name} AS {base}{further_dimensions}{collate}");
+
     if let Some(default) = &domain.default {
         let place = (Place::ColumnDefault, ExpressionScope::Empty);
         text +=
@@ -259,23 +276,27 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, row: &Type, domain: &Do
         // Without a default of its own, a stored domain would take the one that its base type has when it is loaded.
         text += " DEFAULT NULL";
     }
+
     let mut marks = Vec::new();
     for constraint in &domain.constraints {
-        let own = Address::new(PG_CONSTRAINT, constraint.oid);
+        let constraint_address = Address::new(PG_CONSTRAINT, constraint.oid);
         let constraint_name = identifier(&constraint.name);
-        writer.depend(own, DependencyKind::Auto, [address]);
+        writer.depend(constraint_address, DependencyKind::Auto, [address]);
         let place = (Place::DomainCheck, scope(writer.old, domain));
         text += &match &constraint.check {
             Some(check) => {
-                format!(" CONSTRAINT {constraint_name} CHECK ({})", writer.expression(own, check, place, None)?)
+                format!(
+                    " CONSTRAINT {constraint_name} CHECK ({})",
+                    writer.expression(constraint_address, check, place, None)?
+                )
             }
             None => format!(" CONSTRAINT {constraint_name} NOT NULL"),
         };
-        marks.extend(
-            (!constraint.is_validated)
-                .then(|| format!("ALTER DOMAIN {name} ADD CONSTRAINT {constraint_name} CHECK (true) NOT VALID")),
-        );
+        if !constraint.is_validated {
+            marks.push(format!("ALTER DOMAIN {name} ADD CONSTRAINT {constraint_name} CHECK (true) NOT VALID"));
+        }
     }
+
     writer.push(text);
     writer.stored.statements.extend(marks);
     Ok(())

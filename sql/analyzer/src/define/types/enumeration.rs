@@ -50,6 +50,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateEnumStmt) -> Resu
         }
         labels.push(EnumLabel { oid, sort_order: number as f32, label: label.to_owned() });
     }
+
     let mut definition = Definition::new(definer.id);
     definition.push_with_array(Type { array: first, ..Type::new(first + 1, namespace, name, TypeKind::Enum(labels)) });
     Ok(definition)
@@ -62,6 +63,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
     };
     let new = alter.newVal.as_deref().unwrap_or_default();
     check_label(new, *oid, id)?;
+
     let place = |label: &str| {
         let at = labels.iter().position(|other| other.label == label);
         at.ok_or_else(|| invalid_value(format!("\"{label}\" is not an existing enum label")))
@@ -74,18 +76,17 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
         labels[at].label = new.to_owned();
         return Ok(());
     }
-    let at = alter
-        .newValNeighbor
-        .as_deref()
-        .map(place)
-        .transpose()?
-        .map_or(labels.len(), |at| at + usize::from(alter.newValIsAfter));
+
+    let neighbor = alter.newValNeighbor.as_deref().map(place).transpose()?;
+    let at = neighbor.map_or(labels.len(), |at| at + usize::from(alter.newValIsAfter));
+
     let next = labels.iter().map(|label| label.oid).max().unwrap_or(*oid) + 1;
     let is_before_even = labels[at..].iter().any(|label| label.oid.is_multiple_of(2));
     let oid = next + u32::from(next.is_multiple_of(2) && is_before_even);
     if !definer.is_loading() {
         check_label(new, oid, id)?;
     }
+
     let sort_order = sort_order(labels, at);
     labels.insert(at, EnumLabel { oid, sort_order, label: new.to_owned() });
     Ok(())
@@ -103,7 +104,9 @@ fn sort_order(labels: &mut [EnumLabel], at: usize) -> f32 {
             if before < middle && middle < after {
                 return middle;
             }
-            (1..).zip(labels).for_each(|(number, label)| label.sort_order = number as f32);
+            for (number, label) in (1..).zip(labels) {
+                label.sort_order = number as f32;
+            }
             at as f32 + 0.5
         }
     }
@@ -116,6 +119,7 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, oid: u32, labels: &[Enu
     let count = (0..).zip(&by_oid).take_while(|(number, (_, label))| label.oid == oid + 1 + 2 * number).count();
     let first = Vec::from_iter(by_oid[..count].iter().map(|(_, label)| literal(&label.label)));
     writer.push(format!("CREATE TYPE {name} AS ENUM ({})", first.join(", ")));
+
     for (at, label) in &by_oid[count..] {
         let next = labels[*at..].iter().find(|other| other.oid < label.oid);
         let place = next.map_or_else(String::new, |next| format!(" BEFORE {}", literal(&next.label)));

@@ -48,8 +48,13 @@ fn creation_name<'n>(definer: &Definer<'_>, parts: &[&'n str]) -> Result<(u32, &
 /// Loads the `CREATE TYPE name` by which the script of an extension declares a base type.
 pub(super) fn create_base(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
     let (namespace, name) = definer.creation_name(&names(&create.defnames))?;
-    let definition = || pg::extensions::base_type::definition(&**definer.catalog(), definer.id, namespace, name);
-    definer.is_loading().then(definition).flatten().ok_or_else(|| not_yet("CREATE TYPE of a base type or a shell type"))
+    if definer.is_loading()
+        && let Some(definition) =
+            pg::extensions::base_type::definition(&**definer.catalog(), definer.id, namespace, name)
+    {
+        return Ok(definition);
+    }
+    Err(not_yet("CREATE TYPE of a base type or a shell type"))
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) -> Result<()> {
@@ -86,6 +91,7 @@ fn relocate(definer: &Definer<'_>, definition: &mut Definition, node: &Node) -> 
         Node::AlterObjectSchemaStmt(_) => format!(" in schema \"{}\"", definer.schema_name(namespace)),
         _ => String::new(),
     };
+
     let has_relation = !definer.is_loading()
         && old.relation().is_some()
         && definer.catalog().relation_named(namespace, &name).is_some();
@@ -103,6 +109,7 @@ fn set_name(definition: &mut Definition, oid: u32, namespace: u32, name: &str) -
     row.name = name.to_owned();
     let array = row.array_type();
     let is_range = row.range().is_some();
+
     for constructor in definition.all_mut::<Function>() {
         if constructor.result == oid {
             constructor.name = name.to_owned();
@@ -111,8 +118,14 @@ fn set_name(definition: &mut Definition, oid: u32, namespace: u32, name: &str) -
             constructor.namespace = namespace;
         }
     }
-    definition.get_mut::<Type>(array.oid).into_iter().for_each(|row| row.clone_from(&array));
-    definition.all_mut::<Relation>().for_each(|row| (row.namespace, row.name) = (namespace, name.to_owned()));
+
+    if let Some(row) = definition.get_mut::<Type>(array.oid) {
+        row.clone_from(&array);
+    }
+    for row in definition.all_mut::<Relation>() {
+        row.namespace = namespace;
+        row.name = name.to_owned();
+    }
     Ok(())
 }
 
@@ -136,6 +149,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
             writer.uses(address, PG_NAMESPACE, [row.namespace])
         }
     }
+
     match &row.kind {
         TypeKind::Enum(labels) => enumeration::write(writer, &name, row.oid, labels),
         TypeKind::Domain(domain) => domain::write(writer, &name, row, domain)?,

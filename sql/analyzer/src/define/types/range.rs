@@ -38,6 +38,7 @@ fn subtype_class(definer: &Definer<'_>, list: &List, subtype: u32) -> Result<u32
                 .with_hint("You must specify an operator class for the range type or define a default operator class for the subtype.")
         });
     };
+
     let parts = options::dotted_name(option)?;
     let class = operator_class::find_class(definer, operator_class::method_named("btree")?, &parts)?;
     if subtype != class.input_type && !definer.analyzer.is_binary_coercible(subtype, class.input_type) {
@@ -68,12 +69,14 @@ fn read(definer: &mut Definer<'_>, list: &List) -> Result<Range> {
             return Err(options::conflicting(option));
         }
     }
+
     let subtype = options::last(list, &["subtype"]).ok_or_else(|| syntax("type attribute \"subtype\" is required"))?;
     let subtype = definer.type_oid(&options::type_name(subtype)?)?;
     let row = found(definer.catalog().type_of(subtype))?;
     if row.kind_code() == b'p' {
         return Err(mismatch(format!("range subtype cannot be {}", definer.analyzer.type_text(subtype))));
     }
+
     let class = subtype_class(definer, list, subtype)?;
     let collation = match options::last(list, &["collation"]) {
         Some(_) if row.collation == 0 => {
@@ -113,7 +116,11 @@ fn check_supported(definer: &Definer<'_>, range: &Range) -> Result<()> {
                 .map(|column| (column.ty, column.collation)),
         );
     }
-    object_of(range.class).map_or(Ok(()), |_| Err(not_yet("a range type with a user-defined operator class")))
+
+    if object_of(range.class).is_some() {
+        return Err(not_yet("a range type with a user-defined operator class"));
+    }
+    Ok(())
 }
 
 /// Returns the name that a multirange type has by default.
@@ -142,6 +149,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
     let (namespace, name) = original_name(definer, &names(&create.typeName))?;
     let first = definer.first_oid();
     let range = Range { multirange: first + 1, ..read(definer, &create.params)? };
+
     let default_name = multirange_name(name);
     let (multi_namespace, multi_name) = match options::last(&create.params, &["multirange_type_name"]) {
         Some(option) => original_name(definer, &options::dotted_name(option)?)?,
@@ -160,6 +168,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
     if !definer.is_loading() {
         check_supported(definer, &range)?;
     }
+
     let is_wide = found(definer.catalog().type_of(range.subtype))?.layout.align == b'd';
     let layout = TypeLayout { align: if is_wide { b'd' } else { b'i' }, ..TypeLayout::default() };
     let oid = first + 3;
@@ -176,6 +185,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
         layout,
         ..Type::new(multirange, multi_namespace, multi_name, TypeKind::Multirange(oid))
     });
+
     let constructors: [(_, _, &[u32]); 5] = [
         (oid, "range_constructor2", &[subtype, subtype]),
         (oid, "range_constructor3", &[subtype, subtype, oid::TEXT]),
@@ -202,6 +212,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
             ..Function::default()
         });
     }
+
     let context = CoercionContext::Explicit;
     let method = CastMethod::Function(oid + 4);
     definition.push(Cast { oid: oid + 6, source: oid, target: multirange, context, method });
@@ -253,9 +264,12 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type
             [address, Address::new(PG_TYPE, cast.target), constructor],
         );
     }
+
     let mut clauses = vec![format!("subtype = {}", writer.type_name(range.subtype)?)];
     let class = found(writer.new.operator_class(range.class))?;
-    clauses.extend((!class.is_default).then(|| format!("subtype_opclass = pg_catalog.{}", identifier(&class.name))));
+    if !class.is_default {
+        clauses.push(format!("subtype_opclass = pg_catalog.{}", identifier(&class.name)));
+    }
     if range.collation != found(writer.new.type_of(range.subtype))?.collation {
         clauses.push(format!("collation = {}", writer.deparser().collation_name(range.collation)?));
     }
@@ -263,6 +277,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type
         clauses.push(format!("subtype_diff = {}", writer.function_name(range.difference)?));
     }
     clauses.push(format!("multirange_type_name = {}", writer.qualified(multirange.namespace, &multirange.name)?));
+
     writer.push(format!(
         "CREATE TYPE {} AS RANGE ({})",
         writer.qualified(row.namespace, &row.name)?,
