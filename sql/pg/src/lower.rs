@@ -63,6 +63,7 @@ fn lower(query: &mut Query, survey: &Survey, catalog: &dyn Catalog) -> Result<Ve
     if survey.has_user_types {
         base_type::lower(query)?;
     }
+
     if survey.has_from_calls || survey.calls(column_size::OID) || survey.calls(partition_hash::SATISFIES) {
         tree::try_visit_queries_mut(query, &mut |query| {
             column_size::use_stored_variant(query);
@@ -71,6 +72,7 @@ fn lower(query: &mut Query, survey: &Survey, catalog: &dyn Catalog) -> Result<Ve
             relations.try_for_each(|relation| column_definitions::attach(relation, overrides::takes_column_list))
         })?;
     }
+
     lower_calls(query, survey);
     collations::apply_to_query(query, catalog)
 }
@@ -83,8 +85,11 @@ fn lower_calls(query: &mut Query, survey: &Survey) {
         }
         overrides::replace_calls(expr);
     });
+
     let writes = query.ctes.iter_mut().filter_map(|cte| cte.query.write.as_mut()).chain(&mut query.write);
-    writes.flat_map(|write| write.clauses_mut()).for_each(|clause| lower_calls(clause, survey));
+    for clause in writes.flat_map(|write| write.clauses_mut()) {
+        lower_calls(clause, survey);
+    }
 }
 
 /// Lowers an expression that stands alone, such as a default or an index key. Returns the order of its values.
@@ -112,6 +117,7 @@ impl Statement {
         let (collations, types) = with_catalog(catalog, || {
             lower(&mut query, &survey, &**catalog).map(|collations| (collations, kernel::user_types(&query)))
         })?;
+
         Ok(Statement {
             collations: collations.into_iter().map(|column| (column.collation(), column.is_conflict())).collect(),
             types,
@@ -132,6 +138,7 @@ pub fn written_form(expr: &Expr) -> Expr {
         while let Some(operand) = collations::uncollated_operand(expr) {
             *expr = operand.clone();
         }
+
         if let Some(operand) = base_type::cast_operand(expr) {
             expr.kind = ExprKind::Relabel(Box::new(operand.clone()), CastForm::Explicit);
         } else if let ExprKind::Func(call) = &mut expr.kind {

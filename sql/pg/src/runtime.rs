@@ -221,7 +221,9 @@ impl<'a> Runtime<'a> {
     /// Makes the [user-defined types](kernel::user_types) of the statement known to the kernels.
     #[must_use]
     pub fn with_types(mut self, types: &Arc<[u32]>) -> Self {
-        types.iter().copied().for_each(kernel::register_type);
+        for type_oid in types.iter() {
+            kernel::register_type(*type_oid);
+        }
         self.types = (!types.is_empty()).then(|| Arc::clone(types));
         self
     }
@@ -328,11 +330,14 @@ impl<'a> Runtime<'a> {
             Value::Array(array) => (kernel::element_type(type_oid).unwrap_or(0), None, &array.values[..]),
             _ => return Ok(()),
         };
+
         let has_schema = kernel::names::kind_of(kernel::below_domains(named_type))
             .is_some_and(|kind| kind != rupg_types::RegKind::Namespace);
-        let Some(authority) = (has_schema && text.contains('.')).then(|| self.authority()).flatten() else {
+        if !has_schema || !text.contains('.') {
             return Ok(());
-        };
+        }
+        let Some(authority) = self.authority() else { return Ok(()) };
+
         single.into_iter().chain(elements.iter().flatten()).try_for_each(|item| match item {
             Value::Oid(object) => authority.check_schema_of(*object),
             _ => Ok(()),
@@ -446,21 +451,21 @@ impl rupg_func::Session for Runtime<'_> {
         &self.session_snapshot.database
     }
     fn schemas(&self) -> Vec<String> {
-        let of_session = self.host.authority().map(|authority| {
-            let mut schemas = authority.schemas();
-            if authority.begins_with_builtins() {
-                let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
-                schemas.insert(temporary, "pg_catalog".to_owned());
-            }
-            // A leading temporary schema stands for the implicit search of it. So an explicit one is listed again.
-            if authority.begins_with_temporary() {
-                schemas.splice(0..0, schemas.first().cloned());
-            }
-            schemas
-        });
-        of_session
-            .or_else(|| self.search_path_stack.borrow().iter().flatten().next_back().cloned())
-            .unwrap_or_else(|| self.session_snapshot.schemas.clone())
+        let Some(authority) = self.host.authority() else {
+            let innermost = self.search_path_stack.borrow().iter().flatten().next_back().cloned();
+            return innermost.unwrap_or_else(|| self.session_snapshot.schemas.clone());
+        };
+
+        let mut schemas = authority.schemas();
+        if authority.begins_with_builtins() {
+            let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
+            schemas.insert(temporary, "pg_catalog".to_owned());
+        }
+        // A leading temporary schema stands for the implicit search of it. So an explicit one is listed again.
+        if authority.begins_with_temporary() {
+            schemas.splice(0..0, schemas.first().cloned());
+        }
+        schemas
     }
     fn backend_pid(&self) -> i32 {
         self.session_snapshot.pid

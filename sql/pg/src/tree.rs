@@ -129,17 +129,18 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
         }
         _ => (Volatility::Immutable, false),
     };
+
     let inner = expr.children().into_iter().map(behaviour);
     inner.fold(own_properties, |(volatility, asks), (other, others)| (volatility.max(other), asks || others))
 }
 
 /// Returns whether the expression or one of its subqueries is volatile.
 pub fn is_volatile(expr: &Expr) -> bool {
-    let others = expr.find(0, &mut |expr, _| match &expr.kind {
+    let volatile_subquery = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::SubLink(link) => gives_others(&link.query).then_some(()),
         _ => None,
     });
-    others.is_some() || behaviour(expr).0 == Volatility::Volatile
+    volatile_subquery.is_some() || behaviour(expr).0 == Volatility::Volatile
 }
 
 /// Returns whether the query only computes one row of expressions, with no other clause, no subquery and no
@@ -176,15 +177,16 @@ pub fn depends_on_order(query: &Query) -> bool {
             _ => Some(()),
         }
     };
-    let mut found = false;
+
+    let mut is_order_sensitive = false;
     visit_queries(query, &mut |query| {
-        found |= query.limit_clause.count.is_some()
+        is_order_sensitive |= query.limit_clause.count.is_some()
             || query.limit_clause.offset.is_some()
             || query.distinct_clause.is_on
             || !query.windows.is_empty();
-        found |= query.exprs().into_iter().any(|expr| expr.find(0, &mut is_sensitive).is_some());
+        is_order_sensitive |= query.exprs().into_iter().any(|expr| expr.find(0, &mut is_sensitive).is_some());
     });
-    found
+    is_order_sensitive
 }
 
 /// Returns whether the query is correlated, that is, reads columns of an enclosing query.

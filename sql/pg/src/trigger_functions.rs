@@ -41,29 +41,33 @@ fn update_tsvector(session: &Runtime<'_>, call: &TriggerCall<'_>, mut row: Vec<V
         let message = "tsvector_update_trigger needs a tsvector column, a configuration and text columns";
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     };
+
     let columns = &call.table.columns;
-    let place = |name: &str, types: &[u32], kind: &str| match columns.iter().position(|column| column.name == name) {
+    let position = |name: &str, types: &[u32], kind: &str| match columns.iter().position(|column| column.name == name) {
         Some(at) if types.contains(&columns[at].ty) => Ok(at),
         Some(_) => Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("column \"{name}\" is not of {kind} type"))),
         None => Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))),
     };
+
     let language = match call.trigger.function {
         TSVECTOR_UPDATE => session.input(oid::REGCONFIG, configuration, -1)?,
-        _ => row[place(configuration, &[oid::REGCONFIG], "regconfig")?].clone(),
+        _ => row[position(configuration, &[oid::REGCONFIG], "regconfig")?].clone(),
     };
     if language.is_null() {
         let message = format!("configuration column \"{configuration}\" must not be null");
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
     }
+
     let mut document = String::new();
     for name in texts {
-        if let Value::Text(text) = &row[place(name, &[oid::TEXT, oid::VARCHAR], "a character")?] {
+        if let Value::Text(text) = &row[position(name, &[oid::TEXT, oid::VARCHAR], "a character")?] {
             document.extend([text, " "]);
         }
     }
+
     let args = &[oid::REGCONFIG, oid::TEXT];
     let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
-    row[place(vector, &[oid::TSVECTOR], "tsvector")?] =
+    row[position(vector, &[oid::TSVECTOR], "tsvector")?] =
         text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
     Ok(row)
 }

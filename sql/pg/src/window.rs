@@ -94,6 +94,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
             order: Vec::new(),
             distinct: Vec::new(),
         };
+
         // A moving aggregate removes the rows that leave the frame, and evaluates their arguments a second time to do
         // so. So it cannot be used with volatile arguments.
         let may_move = frame.start_bound != FrameBound::UnboundedPreceding
@@ -102,6 +103,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
         let function = Box::new(AggregateFunction::new(&aggregate, expr.ty, may_move, runtime)?);
         return Ok(WindowFunction::Aggregate { is_moving: may_move && function.start().is_invertible(), function });
     }
+
     let row = function::catalog_row(call.oid, runtime)?;
     let [first, second, third] = [0, 1, 2].map(|at| call.args.get(at).cloned().map(Scalar::new));
     let name = row.source.trim_end_matches("_and_default").trim_end_matches("_with_offset");
@@ -209,10 +211,12 @@ impl WindowFrame {
         } else {
             (frame.start_bound, frame.start_in_range, "starting")
         };
+
         let count = if frame.mode == FrameMode::Rows { FrameEdge::Rows } else { FrameEdge::Groups };
         let Some(offset) = &self.offsets[usize::from(is_end)] else {
             return Ok(if bound == FrameBound::CurrentRow { count(0) } else { FrameEdge::Unbounded });
         };
+
         let refuse = |state, problem| Err(Error::new(state, format!("frame {name} offset must not be {problem}")));
         let is_preceding = bound == FrameBound::Preceding;
         match offset.eval(environment)? {

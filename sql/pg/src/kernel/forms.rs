@@ -27,7 +27,8 @@ pub(crate) fn transform_each(
 ) -> Result<()> {
     match value {
         Value::Text(text) => {
-            if let Some(new) = find_through_domains(type_oid).map(|(_, base)| change(base, text)).transpose()?.flatten()
+            if let Some((_, base)) = find_through_domains(type_oid)
+                && let Some(new) = change(base, text)?
             {
                 *value = new;
             }
@@ -71,19 +72,23 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
     if let Some(base) = find_by_oid(base_oid) {
         return check_typmod(base_oid, Value::Text((base.input)(text)?), type_mod);
     }
+
     register_type(type_oid);
     if !contains(base_oid, &|part| names::kind_of(part).is_some() || find_by_oid(part).is_some()) {
         let value = rupg_func::input(base_oid, text, type_mod, session)?;
         return input_values::validate_parsed(base_oid, text, value);
     }
+
     if let Some(element) = element_type(base_oid) {
         let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
         return array_of(texts, |item| input(element, &item, type_mod, session));
     }
+
     let relation = catalog::fields(base_oid).unwrap_or_default();
     let texts = split_row(text).filter(|texts| texts.len() == relation.columns.len()).ok_or_else(|| {
         Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
     })?;
+
     let fields = relation.columns.iter().zip(texts);
     let values =
         fields.map(|(field, text)| text.map_or(Ok(Value::Null), |text| input(field.ty, &text, field.typmod, session)));

@@ -39,9 +39,9 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
     match value {
         Value::Oid(label) if IS_UNCOMMITTED_LABEL.get().is_some_and(|test| test(*label)) => {
             let Some(row) = catalog::type_of(below_domains(type_oid)) else { return Ok(()) };
-            row.labels().into_iter().flatten().find(|found| found.oid == *label).map_or(Ok(()), |found| {
+            row.labels().into_iter().flatten().find(|entry| entry.oid == *label).map_or(Ok(()), |entry| {
                 let name = rupg_func::quote_identifier(&row.name);
-                let message = format!("unsafe use of new value \"{}\" of enum type {name}", found.label);
+                let message = format!("unsafe use of new value \"{}\" of enum type {name}", entry.label);
                 Err(Error::new(SqlState::UNSAFE_NEW_ENUM_VALUE_USAGE, message)
                     .with_hint("New enum values must be committed before they can be used."))
             })

@@ -52,14 +52,22 @@ fn latest(version: Version, catalog: &dyn Catalog) -> Rc<KernelCatalog> {
     if let Some((_, cached)) = LATEST.with_borrow(Clone::clone).filter(|(cached, _)| *cached == version) {
         return cached;
     }
+
     static LANGUAGES: LazyLock<KernelCatalog> = LazyLock::new(|| {
         let mut target = KernelCatalog::new();
         let rows = builtin::text_search();
-        rows.all::<TextSearchTemplate>().for_each(|row| _ = add_template(&mut target, row));
-        rows.all::<TextSearchDictionary>().for_each(|row| _ = add_dictionary(&mut target, row));
-        rows.all::<TextSearchConfiguration>().for_each(|row| _ = add_configuration(&mut target, row));
+        for row in rows.all::<TextSearchTemplate>() {
+            _ = add_template(&mut target, row);
+        }
+        for row in rows.all::<TextSearchDictionary>() {
+            _ = add_dictionary(&mut target, row);
+        }
+        for row in rows.all::<TextSearchConfiguration>() {
+            _ = add_configuration(&mut target, row);
+        }
         target
     });
+
     // An object that cannot be added is left out, so only the kernel that needs it fails.
     let mut target = LANGUAGES.clone();
     for row in catalog.user_rows::<TextSearchDictionary>() {
@@ -70,7 +78,10 @@ fn latest(version: Version, catalog: &dyn Catalog) -> Rc<KernelCatalog> {
         add_schema(&mut target, row.namespace, catalog);
         _ = add_configuration(&mut target, &row);
     }
-    registered_relations().iter().for_each(|relation: &Arc<Relation>| _ = add_fields(&mut target, relation));
+    for relation in registered_relations().iter() {
+        _ = add_fields(&mut target, relation);
+    }
+
     let target = Rc::new(target);
     LATEST.set(Some((version, Rc::clone(&target))));
     target
@@ -93,6 +104,7 @@ fn add_template(target: &mut KernelCatalog, row: &TextSearchTemplate) -> Result<
     if is_kernels_own(row.oid) {
         return Ok(());
     }
+
     let symbol = catalog::function(row.init).map_or_else(|| format!("d{}_init", row.name), |init| init.source.clone());
     let init = Function {
         oid: 0,
@@ -122,8 +134,10 @@ fn add_template(target: &mut KernelCatalog, row: &TextSearchTemplate) -> Result<
         config: Vec::new(),
         secdef: false,
     };
+
     target.set_next_oid(row.init);
     target.create_function(init, &[])?;
+
     target.set_next_oid(row.oid);
     let TextSearchTemplate { namespace, init, lexize, .. } = *row;
     target.create_ts_template(TsTemplate { oid: 0, name: row.name.clone(), namespace, init, lexize }).map(drop)
@@ -142,14 +156,15 @@ fn add_configuration(target: &mut KernelCatalog, row: &TextSearchConfiguration) 
     if is_kernels_own(row.oid) {
         return Ok(());
     }
+
     let name = row.name.clone();
     let namespace = row.namespace;
     let parser = row.parser;
     target.set_next_oid(row.oid);
     target.create_ts_config(TsConfig { oid: 0, name, namespace, owner: OWNER, parser }, &[])?;
-    row.mappings
-        .iter()
-        .for_each(|(token, dictionaries)| target.add_ts_mapping(row.oid, &[*token], dictionaries, false));
+    for (token, dictionaries) in &row.mappings {
+        target.add_ts_mapping(row.oid, &[*token], dictionaries, false);
+    }
     Ok(())
 }
 

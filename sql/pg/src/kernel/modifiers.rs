@@ -46,11 +46,15 @@ fn element_or_self(type_oid: u32) -> u32 {
 /// precision is reduced. Fails with 22023 or 22P02 for invalid words, and with 42601 if the type takes none.
 pub fn modifier_input(type_oid: u32, words: &[String], warnings: &mut Vec<Error>) -> Result<i32> {
     let type_oid = element_or_self(type_oid);
-    if let Some(rules) = base_type::find_by_oid(type_oid).and_then(|base| Some((base.name, base.modifier.as_ref()?))) {
-        return (rules.1.parse)(rules.0, words);
+    if let Some(base) = base_type::find_by_oid(type_oid)
+        && let Some(rules) = &base.modifier
+    {
+        return (rules.parse)(base.name, words);
     }
+
     let numbers = words.iter().map(|word| rupg_types::int4_in(word).map_err(rupg_func::type_error));
     let numbers = numbers.collect::<Result<Vec<i32>>>()?;
+
     let length = |name: &str, most: i32| match numbers[..] {
         [..=0] => Err(invalid(format!("length for type {name} must be at least 1"))),
         [length] if length > most => Err(invalid(format!("length for type {name} cannot exceed {most}"))),
@@ -66,6 +70,7 @@ pub fn modifier_input(type_oid: u32, words: &[String], warnings: &mut Vec<Error>
         [digits] => Ok(digits),
         _ => Err(invalid("invalid type modifier")),
     };
+
     match type_oid {
         oid::BPCHAR => Ok(length("char", MAX_LENGTH)? + HEADER),
         oid::VARCHAR => Ok(length("varchar", MAX_LENGTH)? + HEADER),
@@ -97,12 +102,14 @@ fn numeric_modifier(numbers: &[i32]) -> Result<i32> {
         [precision, scale] => (precision, scale),
         _ => return Err(invalid("invalid NUMERIC type modifier")),
     };
+
     if !(1..=1000).contains(&precision) {
         return Err(invalid(format!("NUMERIC precision {precision} must be between 1 and 1000")));
     }
     if !(-1000..=1000).contains(&scale) {
         return Err(invalid(format!("NUMERIC scale {scale} must be between -1000 and 1000")));
     }
+
     // The scale takes eleven bits, in two's complement.
     Ok((precision << 16 | scale & 0x7ff) + HEADER)
 }
@@ -138,6 +145,7 @@ pub fn format_type(catalog: &dyn Catalog, schemas: &[String], type_oid: u32, typ
     if row.is_array() && row.layout.storage != b'p' {
         return format_type(catalog, schemas, row.element, typmod) + "[]";
     }
+
     let modifier = modifier_text(type_oid, typmod.unwrap_or(-1));
     let standard_name = match type_oid {
         oid::BPCHAR | oid::BIT if typmod.is_some_and(|typmod| typmod < 0) => None,
@@ -163,8 +171,10 @@ pub fn format_type(catalog: &dyn Catalog, schemas: &[String], type_oid: u32, typ
     if let Some((name, zone)) = standard_name {
         return format!("{name}{modifier}{zone}");
     }
+
     let mut path = catalog.search_path(schemas).into_iter();
-    let is_visible = path.find_map(|at| catalog.type_named(at, &row.name)).is_some_and(|found| found.oid == type_oid);
+    let is_visible =
+        path.find_map(|at| catalog.type_named(at, &row.name)).is_some_and(|visible| visible.oid == type_oid);
     let schema = catalog.schema(row.namespace).filter(|_| !is_visible).map(|schema| match schema.name.as_str() {
         name if name.starts_with("pg_temp_") && schemas.contains(&schema.name) => "pg_temp.".to_owned(),
         name => quote_identifier(name) + ".",

@@ -25,7 +25,7 @@ type Candidate = (u32, Vec<u32>);
 
 /// Returns the objects of one kind with a name in a schema.
 fn in_schema(catalog: &dyn Catalog, kind: RegKind, namespace: u32, name: &str) -> Vec<Candidate> {
-    let found = match kind {
+    let object_oid = match kind {
         RegKind::Proc | RegKind::Procedure => {
             let functions = catalog.functions_named(namespace, name);
             return functions.iter().map(|row| (row.oid, row.input_types.clone())).collect();
@@ -41,7 +41,7 @@ fn in_schema(catalog: &dyn Catalog, kind: RegKind, namespace: u32, name: &str) -
         RegKind::Dictionary => catalog.text_search_dictionary_named(namespace, name).map(|row| row.oid),
         RegKind::Namespace | RegKind::Role | RegKind::Database => None,
     };
-    Vec::from_iter(found.map(|object| (object, Vec::new())))
+    Vec::from_iter(object_oid.map(|object| (object, Vec::new())))
 }
 
 /// Returns the objects that an unqualified name finds. Only relations and types are found in the temporary schema.
@@ -49,17 +49,18 @@ fn on_path(catalog: &dyn Catalog, schemas: &[String], kind: RegKind, name: &str)
     let finds_temporary = matches!(kind, RegKind::Class | RegKind::Type);
     let schemas = schemas.iter().filter(|schema| finds_temporary || !schema.starts_with("pg_temp_"));
     let mut schemas = Vec::from_iter(schemas.cloned());
-    let mut found = Vec::<Candidate>::new();
     if !schemas.iter().any(|schema| schema == "pg_catalog") {
         let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
         schemas.insert(temporary, "pg_catalog".to_owned());
     }
+
+    let mut candidates = Vec::<Candidate>::new();
     for candidate in catalog.search_path(&schemas).into_iter().flat_map(|at| in_schema(catalog, kind, at, name)) {
-        if found.iter().all(|earlier| earlier.1 != candidate.1) {
-            found.push(candidate);
+        if candidates.iter().all(|earlier| earlier.1 != candidate.1) {
+            candidates.push(candidate);
         }
     }
-    found
+    candidates
 }
 
 /// Returns the schema, the name and the argument types of an object.
@@ -98,11 +99,13 @@ pub fn object_name(catalog: &dyn Catalog, schemas: &[String], reg_type: u32, obj
         RegKind::Type => return catalog.type_of(object).map(|_| format_type(catalog, schemas, object, None)),
         _ => {}
     }
+
     let (namespace, name, arguments) = identity(catalog, kind, object)?;
-    let found = on_path(catalog, schemas, kind, &name);
+    let candidates = on_path(catalog, schemas, kind, &name);
     let has_arguments = matches!(kind, RegKind::Procedure | RegKind::Operator);
-    let is_found = found.iter().any(|(other, _)| *other == object) && (has_arguments || found.len() == 1);
-    let mut text = if is_found { String::new() } else { quote_identifier(&catalog.schema(namespace)?.name) + "." };
+    let is_visible = candidates.iter().any(|(other, _)| *other == object) && (has_arguments || candidates.len() == 1);
+
+    let mut text = if is_visible { String::new() } else { quote_identifier(&catalog.schema(namespace)?.name) + "." };
     text += &if matches!(kind, RegKind::Oper | RegKind::Operator) { name } else { quote_identifier(&name) };
     if has_arguments {
         let type_name = |argument: &u32| match argument {
@@ -161,11 +164,13 @@ impl NameResolver {
             }
             _ => (text, None),
         };
+
         let parts = rupg_types::qualified_name_list(name).map_err(rupg_func::type_error)?;
         let parts = Vec::from_iter(parts.iter().map(|part| &**part));
         let dotted = parts.join(".");
         let catalog = &*self.catalog;
-        let mut found = match parts[..] {
+
+        let mut candidates = match parts[..] {
             [name] if kind == RegKind::Namespace => return self.schema(name),
             _ if kind == RegKind::Namespace => return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax")),
             [name] => on_path(catalog, &self.session.schemas, kind, name),
@@ -183,8 +188,9 @@ impl NameResolver {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             }
         };
-        found.retain(|(_, types)| arguments.as_ref().is_none_or(|wanted| wanted == types));
-        match found[..] {
+
+        candidates.retain(|(_, types)| arguments.as_ref().is_none_or(|argument_types| argument_types == types));
+        match candidates[..] {
             [(object, _)] => Ok(object),
             [] => Err(undefined_object(kind, text, &dotted)),
             _ if kind == RegKind::Oper => {
@@ -212,6 +218,7 @@ impl NameResolver {
         };
         let (name, rest) = text.split_once(opens).ok_or_else(|| invalid("expected a left parenthesis"))?;
         let list = rest.trim_ascii_end().strip_suffix(')').ok_or_else(|| invalid("expected a right parenthesis"))?;
+
         let mut depth = 0;
         let mut is_quoted = false;
         let separates = |sign: char| {
@@ -225,12 +232,14 @@ impl NameResolver {
         if is_quoted || depth != 0 {
             return Err(invalid("improper type name"));
         }
+
         let type_of = |item: &&str| match *item {
             "" => Err(invalid("expected a type name")),
             _ if kind == RegKind::Operator && item.eq_ignore_ascii_case("none") => Ok(0),
             _ => self.find_type(item).map(|(type_oid, _)| type_oid),
         };
         let types = items.iter().map(type_of).collect::<Result<Vec<_>>>()?;
+
         let too_many = Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many arguments");
         match (kind, types.len()) {
             (RegKind::Operator, 1) => Err(Error::new(SqlState::UNDEFINED_PARAMETER, "missing argument")

@@ -35,7 +35,10 @@ fn may_be_replaced(type_oid: u32) -> bool {
 }
 
 fn system_fields(type_oid: u32) -> Option<Arc<catalog::Relation>> {
-    oids::definer_of_type(type_oid).is_none().then(|| catalog::fields(type_oid))?
+    if oids::definer_of_type(type_oid).is_some() {
+        return None;
+    }
+    catalog::fields(type_oid)
 }
 
 /// Returns a type and a value that the kernels print as PostgreSQL 18 prints `value`.
@@ -61,10 +64,15 @@ pub(crate) fn printable_arguments(
     session: &dyn Session,
 ) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().copied().zip(arguments);
-    typed().for_each(|(value_type, value)| register_value(value_type, value));
+    for (value_type, value) in typed() {
+        register_value(value_type, value);
+    }
+    if !typed().any(|(value_type, value)| needs_replacement(value_type, value)) {
+        return None;
+    }
+
     let changed = typed().map(|(value_type, value)| to_printable(value_type, value, session));
-    let changed = changed.map(|(value_type, value)| (value_type, value.into_owned()));
-    typed().any(|(value_type, value)| needs_replacement(value_type, value)).then(|| changed.unzip())
+    Some(changed.map(|(value_type, value)| (value_type, value.into_owned())).unzip())
 }
 
 fn needs_replacement(type_oid: u32, value: &Value) -> bool {
@@ -129,6 +137,7 @@ fn replace(type_oid: u32, value: &mut Value, name_of: &dyn Fn(rupg_types::RegKin
         }
         _ => return type_oid,
     };
+
     *value = Value::Text(text);
     oid::TEXT
 }

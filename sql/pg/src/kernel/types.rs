@@ -123,6 +123,7 @@ fn register_user_type(type_oid: u32) {
     if is_known {
         return;
     }
+
     add_with_parts(type_oid);
     REGISTRY.with_borrow_mut(|registry| {
         if std::mem::take(&mut registry.is_changed) {
@@ -137,17 +138,21 @@ fn add_with_parts(type_oid: u32) {
     if !REGISTRY.with_borrow_mut(|registry| registry.checked.insert(type_oid)) {
         return;
     }
+
     match &row.kind {
         TypeKind::Base => add_with_parts(row.element),
         TypeKind::Domain(domain) => add_with_parts(domain.base),
         TypeKind::Range(range) => add_with_parts(range.subtype),
         TypeKind::Multirange(range) => add_with_parts(*range),
         TypeKind::Composite(relation) if let Some(relation) = catalog::relation(*relation) => {
-            relation.columns.iter().for_each(|field| add_with_parts(field.ty));
+            for field in &relation.columns {
+                add_with_parts(field.ty);
+            }
             REGISTRY.with_borrow_mut(|registry| registry.put_fields(relation));
         }
         _ => {}
     }
+
     if let Some(entry) = entry_of(&row) {
         REGISTRY.with_borrow_mut(|registry| registry.put(type_oid, entry));
     }
@@ -167,6 +172,7 @@ fn entry_of(row: &Type) -> Option<SessionType> {
         let rows = NewDomainRows { oid, name, array, array_name, namespace, base, typmod, collation };
         SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
     };
+
     Some(match &row.kind {
         TypeKind::Base if !row.is_array() => domain(oid::TEXT, -1),
         TypeKind::Domain(properties) => domain(properties.base, properties.typmod),
@@ -225,6 +231,7 @@ pub fn user_types(query: &Query) -> Arc<[u32]> {
         types.extend(columns.map(|column| column.ty).filter(is_user_type));
     };
     visit_all(query, &mut add_columns, &mut |expr| of_exprs.extend(Some(expr.ty).filter(is_user_type)));
+
     types.extend(of_exprs);
     types.sort_unstable();
     types.dedup();

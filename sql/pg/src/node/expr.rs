@@ -46,6 +46,7 @@ fn is_identical(one: &Value, other: &Value) -> bool {
     fn are_identical<'a>(one: impl Iterator<Item = &'a Value>, other: impl Iterator<Item = &'a Value>) -> bool {
         one.zip(other).all(|(a, b)| is_identical(a, b))
     }
+
     match (one, other) {
         (Value::Float4(a), Value::Float4(b)) => a.to_bits() == b.to_bits(),
         (Value::Float8(a), Value::Float8(b)) => a.to_bits() == b.to_bits(),

@@ -162,6 +162,7 @@ pub fn expand_grouping_sets(items: &[GroupingSet], distinct: bool) -> Option<Vec
     if items.iter().map(GroupingSet::count).fold(1, usize::saturating_mul) > MAX_GROUPING_SETS {
         return None;
     }
+
     let mut sets = if items.is_empty() { Vec::new() } else { vec![Vec::new()] };
     for choices in items.iter().map(GroupingSet::expand) {
         let extend = |set: &[usize], keys: &[usize]| {
@@ -175,8 +176,11 @@ pub fn expand_grouping_sets(items: &[GroupingSet], distinct: bool) -> Option<Vec
         };
         sets = sets.iter().flat_map(|set| choices.iter().map(move |keys| extend(set, keys))).collect();
     }
+
     if distinct {
-        sets.iter_mut().for_each(|set| set.sort_unstable());
+        for set in &mut sets {
+            set.sort_unstable();
+        }
         sets.sort();
         sets.dedup();
     }

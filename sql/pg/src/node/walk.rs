@@ -220,18 +220,19 @@ impl Expr {
         found
     }
 
-    fn add_subqueries_mut<'a>(&'a mut self, found: &mut Vec<&'a mut Query>) {
+    fn add_subqueries_mut<'a>(&'a mut self, subqueries: &mut Vec<&'a mut Query>) {
         if self.is_leaf() {
             return;
         }
+
         if !matches!(self.kind, ExprKind::SubLink(_)) {
             for child in self.children_mut() {
-                child.add_subqueries_mut(found);
+                child.add_subqueries_mut(subqueries);
             }
         } else if let ExprKind::SubLink(link) = &mut self.kind {
-            found.push(&mut link.query);
+            subqueries.push(&mut link.query);
             if let Some(test) = &mut link.test {
-                test.add_subqueries_mut(found);
+                test.add_subqueries_mut(subqueries);
             }
         }
     }
@@ -355,6 +356,7 @@ pub fn write_clauses(query: &Query) -> impl Iterator<Item = &Query> {
 /// expression nodes on its level. The callbacks are trait objects, so that the many passes share one copy of this code.
 pub fn visit_all<'a>(query: &'a Query, see_query: &mut dyn FnMut(&'a Query), see_expr: &mut dyn FnMut(&'a Expr)) {
     see_query(query);
+
     let mut subqueries = Vec::new();
     for expr in query.exprs() {
         expr.each_local(&mut |expr| {
@@ -364,6 +366,7 @@ pub fn visit_all<'a>(query: &'a Query, see_query: &mut dyn FnMut(&'a Query), see
             }
         });
     }
+
     let nested = query.sources().chain(subqueries).chain(write_clauses(query));
     nested.for_each(|inner| visit_all(inner, see_query, see_expr));
 }

@@ -71,11 +71,13 @@ impl PartitionBounds {
                 let message = "hash partitioning under a nondeterministic collation is not supported yet";
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
+
             // The operator classes for patterns compare bytes.
             let is_bytewise =
                 catalog.operator_class(part.class).is_some_and(|class| class.name.ends_with("_pattern_ops"));
             collators.push(collator.filter(|_| !is_hashed && !is_bytewise));
         }
+
         let mut this = PartitionBounds {
             order_types: keys.iter().map(|key| order_class(key.ty)).collect(),
             keys,
@@ -87,14 +89,15 @@ impl PartitionBounds {
             is_comparable: key.parts.iter().all(|part| object_of(part.class).is_none()),
             is_hashed,
         };
-        let mut all = Vec::from_iter(partitions.iter().map(|(oid, bound)| (*oid, this.comparable_bound(bound))));
-        for (_, bound) in &mut all {
+
+        let mut sorted = Vec::from_iter(partitions.iter().map(|(oid, bound)| (*oid, this.comparable_bound(bound))));
+        for (_, bound) in &mut sorted {
             if let Bound::List(values) = bound {
                 values.sort_by(|left, right| this.compare_values(0, left, right));
             }
         }
-        all.sort_by(|(_, left), (_, right)| this.compare_bounds(left, right));
-        (this.partitions, this.bounds) = all.into_iter().unzip();
+        sorted.sort_by(|(_, left), (_, right)| this.compare_bounds(left, right));
+        (this.partitions, this.bounds) = sorted.into_iter().unzip();
         Ok(this)
     }
 
@@ -139,10 +142,12 @@ impl PartitionBounds {
                 }));
                 let (smaller, larger) =
                     moduli.split_at(moduli.partition_point(|old| (old.1, old.2) <= (modulus, remainder)));
+
                 let misfit = smaller.last().filter(|old| !modulus.is_multiple_of(old.1));
                 let misfit = misfit.or(larger.first().filter(|old| !old.1.is_multiple_of(modulus)));
                 let shares_keys = |old: &&(u32, u64, u64)| old.2 % old.1.min(modulus) == remainder % old.1.min(modulus);
                 let overlap = moduli.iter().filter(shares_keys).min_by_key(|old| old.2);
+
                 misfit
                     .map(|old| BoundConflict::Modulus(old.0, old.1))
                     .or(overlap.map(|old| BoundConflict::Overlap(old.0, None)))
@@ -154,22 +159,22 @@ impl PartitionBounds {
         let deciding_column = |left: &[RangeBoundValue], right: &[RangeBoundValue]| {
             (0..left.len()).find(|at| self.compare_range_bounds(&left[..=*at], &right[..=*at]).is_ne())
         };
+
         if self.compare_range_bounds(lower, upper).is_ge() {
             let infinite = lower.iter().position(|edge| !matches!(edge, RangeBoundValue::Value(_)));
             return Some(BoundConflict::Empty(deciding_column(lower, upper).or(infinite).unwrap_or(lower.len() - 1)));
         }
+
         let ends_at_lower = |bound: &Bound| matches!(bound, Bound::Range { upper, .. } if self.compare_range_bounds(upper, lower).is_eq());
         self.partitions.iter().zip(&self.bounds).find_map(|(oid, bound)| {
             let Bound::Range { lower: start, upper: end } = bound else { return None };
             if self.compare_range_bounds(lower, end).is_ge() || self.compare_range_bounds(start, upper).is_ge() {
                 return None;
             }
+
             let at = if self.compare_range_bounds(start, lower).is_le() {
-                deciding_column(start, lower).unwrap_or(if self.bounds.iter().any(ends_at_lower) {
-                    lower.len() - 1
-                } else {
-                    0
-                })
+                let fallback = if self.bounds.iter().any(ends_at_lower) { lower.len() - 1 } else { 0 };
+                deciding_column(start, lower).unwrap_or(fallback)
             } else {
                 lower.len() + deciding_column(start, upper).unwrap_or(0)
             };
@@ -195,6 +200,7 @@ impl PartitionBounds {
             |test: &KeyTest| KeyTest { value: self.to_bound_form(test.key, &test.value).into_owned(), ..*test };
         let has_collator = self.collators.iter().any(Option::is_some);
         let tests = if has_collator { &Vec::from_iter(tests.iter().map(collated))[..] } else { tests };
+
         match self.bounds.first().filter(|_| self.is_comparable && !tests.is_empty()) {
             Some(Bound::List(_)) => self.matching_lists(tests),
             Some(Bound::Range { .. }) => self.matching_ranges(tests),
@@ -216,7 +222,7 @@ impl PartitionBounds {
     /// Returns the index of the partition that accepts a row with these [routing keys](Self::routing_keys). Fails with
     /// 42883 if hash partitioning meets a type without a hash function.
     pub(super) fn find_partition(&self, key: &[Value]) -> Result<Option<usize>> {
-        let found = match self.bounds.first() {
+        let partition = match self.bounds.first() {
             Some(Bound::Hash { .. }) => {
                 let types = self.keys.iter().zip(&self.hash_functions);
                 let types = types.map(|(expr, function)| if function.is_some() { oid::RECORD } else { expr.ty });
@@ -225,12 +231,12 @@ impl PartitionBounds {
             }
             Some(Bound::List(_)) => self.find_listed(&self.to_bound_form(0, &key[0])),
             Some(Bound::Range { .. }) if !key.iter().any(Value::is_null) => {
-                let place = key
+                let point = key
                     .iter()
                     .enumerate()
                     .map(|(at, value)| RangeBoundValue::Value(self.to_bound_form(at, value).into_owned()));
-                let place = Vec::from_iter(place);
-                let is_reached = |edge: &[RangeBoundValue]| self.compare_range_bounds(edge, &place).is_le();
+                let point = Vec::from_iter(point);
+                let is_reached = |edge: &[RangeBoundValue]| self.compare_range_bounds(edge, &point).is_le();
                 let at = self
                     .bounds
                     .partition_point(|bound| matches!(bound, Bound::Range { upper, .. } if is_reached(upper)));
@@ -238,7 +244,8 @@ impl PartitionBounds {
             }
             _ => None,
         };
-        Ok(found.or_else(|| matches!(self.bounds.last(), Some(Bound::Default)).then(|| self.bounds.len() - 1)))
+
+        Ok(partition.or_else(|| matches!(self.bounds.last(), Some(Bound::Default)).then(|| self.bounds.len() - 1)))
     }
 
     fn matching_lists(&self, tests: &[KeyTest]) -> Vec<bool> {
@@ -259,22 +266,25 @@ impl PartitionBounds {
         if tests.iter().any(|test| test.value.is_null() && test.strategy == Strategy::Equal) {
             return self.bounds.iter().map(|bound| matches!(bound, Bound::Default)).collect();
         }
+
         let fixed = (0..self.keys.len())
             .map_while(|key| Some(RangeBoundValue::Value(equality_test(tests, key)?.value.clone())));
         let fixed = Vec::from_iter(fixed);
         let [mut low, mut high] =
             [RangeBoundValue::Min, RangeBoundValue::Max].map(|edge| [&fixed[..], &[edge]].concat());
+
         for test in tests.iter().filter(|test| test.key == fixed.len() && test.strategy != Strategy::NotEqual) {
             let is_lower = test.strategy.is_lower_bound();
             let rest =
                 if is_lower == test.strategy.is_inclusive() { RangeBoundValue::Min } else { RangeBoundValue::Max };
-            let place = [&fixed[..], &[RangeBoundValue::Value(test.value.clone()), rest]].concat();
-            if is_lower && self.compare_range_bounds(&place, &low).is_gt() {
-                low = place;
-            } else if !is_lower && self.compare_range_bounds(&place, &high).is_lt() {
-                high = place;
+            let point = [&fixed[..], &[RangeBoundValue::Value(test.value.clone()), rest]].concat();
+            if is_lower && self.compare_range_bounds(&point, &low).is_gt() {
+                low = point;
+            } else if !is_lower && self.compare_range_bounds(&point, &high).is_lt() {
+                high = point;
             }
         }
+
         // The searched keys are the range from `low` to `high`. `covered` tracks how far the partitions cover that
         // range without a gap. If they cover all of it, the default partition can be pruned.
         let mut covered = &low;
@@ -285,6 +295,7 @@ impl PartitionBounds {
                 matches.push(may_be_null || self.compare_range_bounds(covered, &high).is_lt());
                 continue;
             };
+
             let overlaps =
                 self.compare_range_bounds(&low, upper).is_lt() && self.compare_range_bounds(lower, &high).is_lt();
             if overlaps && self.compare_range_bounds(lower, covered).is_le() {

@@ -70,6 +70,7 @@ impl PartitionRouter {
         runtime.activate();
         let mut table = relation(table, runtime)?;
         self.check_ancestors(&table, &row, runtime)?;
+
         while table.kind == RelationKind::Partitioned {
             let level = self.dispatch_for(table.oid, runtime)?;
             let key = level.eval_key(&row, runtime)?;
@@ -82,6 +83,7 @@ impl PartitionRouter {
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");
                 return Err(check_violation_error(&table, message, detail, runtime));
             };
+
             let partition = relation(partition, runtime)?;
             row = reorder_columns(row, &table, &partition);
             table = partition;
@@ -94,19 +96,16 @@ impl PartitionRouter {
     fn check_ancestors(&mut self, table: &Arc<Relation>, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut child = Arc::clone(table);
         while let Some(parent) = child.parents.first().copied().filter(|_| child.is_partition) {
-            let (parent, level) = (relation(parent, runtime)?, self.dispatch_for(parent, runtime)?);
-            let found =
+            let parent_oid = parent;
+            let routed_to =
                 level.find_partition(&level.eval_key(&reorder_columns(row.to_vec(), table, &parent), runtime)?)?;
+
             // The parent's bounds lack a partition that is being detached.
-            if found != Some(child.oid) && level.bounds.partitions.contains(&child.oid) {
+            if routed_to != Some(child.oid) && level.bounds.partitions.contains(&child.oid) {
                 let values = format_key_values(table.columns.iter().map(|column| column.ty), row, runtime)?;
                 let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
-                return Err(check_violation_error(
-                    table,
-                    message,
-                    format!("Failing row contains ({values})."),
-                    runtime,
-                ));
+                let detail = format!("Failing row contains ({values}).");
+                return Err(check_violation_error(table, message, detail, runtime));
             }
             child = parent;
         }

@@ -119,23 +119,26 @@ impl Statement {
     pub fn with_cursor_columns(&self, primary_key: Option<&[usize]>) -> Option<Statement> {
         let mut hidden = Vec::new();
         for (at, _) in self.cursor_relations() {
-            let key_column = |place: &usize| {
-                let relation_column = self.query.relations[at].columns.get(*place)?;
+            let key_column = |position: &usize| {
+                let relation_column = self.query.relations[at].columns.get(*position)?;
                 Some(Expr {
                     typmod: relation_column.typmod,
-                    ..column_ref(at, i16::try_from(place + 1).ok()?, relation_column.ty)
+                    ..column_ref(at, i16::try_from(position + 1).ok()?, relation_column.ty)
                 })
             };
             match primary_key {
-                Some(places) => hidden.extend(places.iter().map(key_column).collect::<Option<Vec<_>>>()?),
+                Some(positions) => hidden.extend(positions.iter().map(key_column).collect::<Option<Vec<_>>>()?),
                 None => hidden.extend([column_ref(at, TABLE_OID, oid::OID), column_ref(at, CTID, oid::BYTEA)]),
             }
         }
-        (!hidden.is_empty()).then(|| {
-            let mut statement = self.clone();
-            let target = |expr| Target { name: HIDDEN.into(), expr, origin: None, junk: true };
-            statement.query.targets.extend(hidden.into_iter().map(target));
-            statement
-        })
+
+        if hidden.is_empty() {
+            return None;
+        }
+
+        let mut statement = self.clone();
+        let target = |expr| Target { name: HIDDEN.into(), expr, origin: None, junk: true };
+        statement.query.targets.extend(hidden.into_iter().map(target));
+        Some(statement)
     }
 }

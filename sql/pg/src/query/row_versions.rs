@@ -19,9 +19,9 @@ pub(super) const TRANSACTION_FUNCTIONS: [&str; 4] =
 
 /// Returns whether `expr`, outside of its subqueries, has a column reference that passes `test`.
 fn has_column(expr: &Expr, test: impl Fn(&Var) -> bool) -> bool {
-    let mut is_it =
+    let mut is_match =
         |expr: &Expr, depth: usize| (depth == 0 && matches!(&expr.kind, ExprKind::Var(var) if test(var))).then_some(());
-    expr.find(0, &mut is_it).is_some()
+    expr.find(0, &mut is_match).is_some()
 }
 
 impl Statement {
@@ -58,6 +58,7 @@ impl Statement {
                 _ => false,
             })
         };
+
         if returns("pg_current_snapshot") && returns("pg_current_wal_") {
             let hint = "Transaction ids in logical decoding have no order. Copy in the snapshot of a replication slot.";
             return Err(not_yet("pg_current_snapshot() together with a WAL position").with_hint(hint));

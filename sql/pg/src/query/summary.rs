@@ -48,6 +48,7 @@ impl Statement {
                 None => return Vec::new(),
             },
         };
+
         let column = |target: &Target| Column {
             name: target.name.clone(),
             oid: target.expr.ty,

@@ -32,17 +32,18 @@ impl Statement {
         if !self.functions.iter().filter(|oid| oids::object_of(**oid).is_some()).any(is_in_sql) && !self.reads_xmin() {
             return Ok(());
         }
+
         runtime.activate();
-        let (calls, scope) = Default::default();
         let mut flow = TaintAnalysis {
             runtime,
             catalog: &*self.catalog,
-            call_results: calls,
+            call_results: Default::default(),
             depth: 0,
-            scope,
+            scope: Default::default(),
             unsupported_use: None,
         };
         flow.visit_statement(&self.query, Vec::new());
+
         let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
         flow.unsupported_use.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
     }
@@ -126,10 +127,12 @@ impl TaintAnalysis<'_> {
             self.scope.returned_rows.insert(number, rows);
         }
         self.add_relations(query);
+
         let taints = Vec::from_iter(query.exprs().into_iter().map(|expr| self.visit_expr(expr)));
         let mut keys = query.sort.iter().chain(query.windows.iter().flat_map(|window| &window.order));
         self.reject_tainted_order(keys.any(|key| is_tainted_at(&taints, key.target)));
         self.scope.levels.pop();
+
         // RETURNING is the first clause.
         let parts = Vec::from_iter(write_clauses(query).map(|clause| self.visit_query(clause)));
         let own_taints =
@@ -147,12 +150,18 @@ impl TaintAnalysis<'_> {
                 merged = union(&merged, &columns);
                 self.current_level().push((columns, is_table));
             }
+
             let Some(op) = &query.set_op else { return };
             // A recursive query is visited again until the taint reaches no further column.
             let work_taints = op.work.map(|work| self.scope.work_tables.entry(work).or_default());
             match work_taints.filter(|work_taints| union(work_taints, &merged) != **work_taints) {
                 Some(work_taints) => *work_taints = union(work_taints, &merged),
-                None => return self.current_level().iter_mut().for_each(|(columns, _)| columns.clone_from(&merged)),
+                None => {
+                    for (columns, _) in self.current_level().iter_mut() {
+                        columns.clone_from(&merged);
+                    }
+                    return;
+                }
             }
             self.current_level().clear();
         }
@@ -170,6 +179,7 @@ impl TaintAnalysis<'_> {
             let returned = cte.write.and_then(|number| self.scope.returned_rows.get(&number));
             return returned.or_else(|| self.scope.work_tables.get(&cte.work?)).cloned().unwrap_or_default();
         }
+
         let mut columns = Vec::new();
         for row in relation.values.iter().flatten() {
             columns = union(&columns, &Vec::from_iter(row.iter().map(|value| self.visit_expr(value))));
@@ -204,16 +214,20 @@ impl TaintAnalysis<'_> {
                 let at = if let SubLinkKind::Multi { column, .. } = link.kind { column } else { 0 };
                 let is_tainted = is_tainted_at(&columns, at);
                 let outer = std::mem::replace(&mut self.scope.tested_columns, columns);
-                link.test.iter().for_each(|test| _ = self.visit_expr(test));
+                if let Some(test) = &link.test {
+                    self.visit_expr(test);
+                }
                 self.scope.tested_columns = outer;
                 return vec![is_tainted];
             }
             ExprKind::Func(call) if let Some(result) = self.visit_sql_function(call) => return result,
             _ => {}
         }
+
         let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.visit_expr(operand)));
         let is_tainted = operands.contains(&true);
         self.reject_tainted_order(is_tainted && orders_operands(expr));
+
         match &expr.kind {
             ExprKind::Row(..) | ExprKind::JoinRow(_) => operands,
             ExprKind::Agg(call) => self.aggregate_taints(call.oid, &operands[call.direct.len()..], &call.order),
@@ -255,6 +269,7 @@ impl TaintAnalysis<'_> {
         {
             return Some(self.call_results.get(&key).cloned().unwrap_or(result));
         }
+
         // A recursive call finds this entry.
         self.call_results.insert(key.clone(), result.clone());
         let types = Vec::from_iter(arguments.iter().take(function.input_types.len()).map(|argument| argument.ty));

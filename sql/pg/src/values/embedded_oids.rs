@@ -36,6 +36,7 @@ pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u3
         _ if row.namespace == PG_CATALOG && row.name.starts_with("reg") => return map_oid(rest, new_oid).map(drop),
         _ => return Some(()),
     };
+
     while !rest.is_empty() {
         map_item_oids(element, rest, new_oid)?;
     }

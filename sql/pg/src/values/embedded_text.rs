@@ -48,6 +48,7 @@ fn layout(type_oid: u32) -> Result<BinaryLayout> {
         let is_array = relation.is_some_and(|relation| type_oid == oids::row_type_array(relation));
         return Ok(if is_array { BinaryLayout::Array(oid::RECORD) } else { BinaryLayout::Row });
     };
+
     if let Some(base_type) = base_type::find_by_oid(type_oid) {
         return match base_type.name {
             _ if base_type.is_text => Ok(BinaryLayout::Text(0)),
@@ -56,6 +57,7 @@ fn layout(type_oid: u32) -> Result<BinaryLayout> {
             _ => Err(unsupported()),
         };
     }
+
     Ok(match (type_oid, row.kind) {
         (oid::JSON | oid::UNKNOWN | oid::CSTRING | oid::REFCURSOR, _) | (_, b'e') => BinaryLayout::Text(0),
         (oid::JSONB | oid::JSONPATH, _) => BinaryLayout::Text(1),
@@ -135,6 +137,7 @@ impl Conversion {
                 copy(8 + DIMENSION_BYTES * dimensions, rest, out).map(|_| element)?
             }
         };
+
         while !rest.is_empty() {
             self.convert_item(element, rest, out, depth + 1)?;
         }

@@ -137,23 +137,31 @@ impl Element<'_> {
         let has_trigrams = is_trigram_class(&class.name);
         if has_trigrams || types::is_of_extension(self.of) {
             let is_ordered = matches!(class.method.as_str(), "btree" | "hash") && keys::is_ordered(self.of);
+            if (has_trigrams || is_ordered) && name == "=" {
+                return Ok(());
+            }
             let description = format!("operator {name} of type {} in an exclusion constraint", types::shown(self.of));
-            return if (has_trigrams || is_ordered) && name == "=" { Ok(()) } else { Err(not_yet(&description)) };
+            return Err(not_yet(&description));
         }
+
         let operator = self.commutative_operator()?;
         let is_member = match class.extension {
             Some(_) => matches!(name.as_str(), "=" | "<>"),
             None => builtin::amops_of_operator(operator.oid())
                 .any(|amop| amop.family == class.family && amop.purpose == b's'),
         };
-        let family = builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name.as_str(), |row| row.name);
-        if is_member { Ok(()) } else { Err(not_in_family_error(operator, family)) }
+        if !is_member {
+            let family =
+                builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name.as_str(), |row| row.name);
+            return Err(not_in_family_error(operator, family));
+        }
+        Ok(())
     }
 
     fn commutative_operator(&self) -> Result<Operator> {
         let (schema, name) = &self.operator;
         let is_built_in = schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
-        let Some(found) = Operator::find(name, self.of).filter(|_| is_built_in) else {
+        let Some(operator) = Operator::find(name, self.of).filter(|_| is_built_in) else {
             let operand = types::shown(self.of);
             let prefix = schema.as_ref().map_or_else(String::new, |schema| format!("{schema}."));
             let message = format!("operator does not exist: {operand} {prefix}{name} {operand}");
@@ -161,14 +169,15 @@ impl Element<'_> {
                 "No operator matches the given name and argument types. You might need to add explicit type casts.",
             ));
         };
-        if found.row.commutator != found.oid() {
+
+        if operator.row.commutator != operator.oid() {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
-                format!("operator {} is not commutative", found.signature_text()),
+                format!("operator {} is not commutative", operator.signature_text()),
             )
             .with_detail("Only commutative operators can be used in exclusion constraints."));
         }
-        Ok(found)
+        Ok(operator)
     }
 }
 

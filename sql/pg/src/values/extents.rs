@@ -92,6 +92,7 @@ fn range_extent(range: &Range) -> Option<Extent> {
 /// Returns the ordinals of the positions just below a value, at it, and just above it.
 fn ordinals(value: &Value) -> Option<[u64; 3]> {
     const SECOND_US: i128 = 1_000_000;
+
     let dense = |at: u64| [at.saturating_sub(1), at, at];
     Some(match value {
         Value::Int2(number) => dense(integer_ordinal((*number).into())),
@@ -134,6 +135,7 @@ fn numeric_ordinals(number: &Numeric) -> [u64; 3] {
     const DIGITS: usize = 4;
     const LEAST_WEIGHT: i16 = -64;
     const GREATEST_WEIGHT: i16 = 63;
+
     let sign = number.sign();
     let digits = number.digits();
     let (magnitude, is_exact) = match number.weight() {
@@ -149,6 +151,7 @@ fn numeric_ordinals(number: &Numeric) -> [u64; 3] {
         }
         _ => (SPACED_LIMIT, false),
     };
+
     match sign {
         NumericSign::Negative | NumericSign::NegativeInfinity => {
             ordinals_around(-magnitude - i128::from(!is_exact), is_exact)
@@ -169,6 +172,7 @@ fn network_extent(address: &Inet) -> Extent {
 fn geometry_extent(is_circle: bool, figure: &[u8]) -> Extent {
     /// The low bits of an ordinal that are rounded away, so that the extent needs few locks.
     const ROUNDED: u64 = u32::MAX as u64;
+
     // A polygon begins with the number of its points, in four bytes.
     let (_, numbers) = figure.as_rchunks::<8>();
     let numbers = Vec::from_iter(numbers.iter().map(|number| f64::from_be_bytes(*number)));
@@ -178,6 +182,7 @@ fn geometry_extent(is_circle: bool, figure: &[u8]) -> Extent {
         [x, _, radius] if is_circle => (x - radius, x + radius),
         _ => numbers.iter().step_by(2).fold((f64::MAX, f64::MIN), |(least, most), x| (x.min(least), x.max(most))),
     };
+
     let margin = 2e-6 + scale * 1e-12;
     [float_ordinal(least - margin) & !ROUNDED, float_ordinal(most + margin) | ROUNDED]
 }
@@ -243,6 +248,7 @@ pub fn search(range: u32, operator: &str, operand: &Value) -> Option<TermQuery> 
         ("<@" | "=", _) => (extents, true),
         _ => return None,
     };
+
     let runs = searched.into_iter().flat_map(overlapping).map(|[first, last]| TermQuery::Between(first, last));
     Some(TermQuery::Any(runs.chain(takes_empty.then(|| TermQuery::Term(vec![EMPTY]))).collect()))
 }

@@ -118,6 +118,7 @@ impl IndexClass {
         let method = create.amname.as_deref()?;
         let name = name_of(&type_name.names).1;
         let orders = |item: &Node| matches!(item, Node::CreateOpClassItem(item) if !item.order_family.is_empty());
+
         Some(IndexClass {
             name: name_of(&create.opclassname).1,
             method: method.to_owned(),
@@ -181,6 +182,7 @@ pub fn input_types(type_oid: u32) -> Vec<u32> {
         (_, b'A') => Some(oid::ANYARRAY),
         _ => None,
     });
+
     let casts = builtin::casts().iter().filter(|cast| (cast.source, cast.method, cast.context) == (base, b'b', b'i'));
     let mut coercible = Vec::from_iter(casts.map(|cast| cast.target));
     coercible.sort_by_key(|target| *target != oid::TEXT);

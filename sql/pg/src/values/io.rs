@@ -129,6 +129,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             return Ok(Value::Numeric(number));
         }
     }
+
     register_type(oid);
     let (oid, type_mod) = below_domains(oid, type_mod);
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
@@ -139,6 +140,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
     {
         return receive(element_type, -1, bytes, session_snapshot).map(|array| any_array::wrap(element_type, array));
     }
+
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
@@ -155,18 +157,18 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
         }
         None if is_row(oid) => receive_row(&mut Recv::new(bytes), session_snapshot),
         Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ) => {
-            let mut failed = None;
+            let mut first_error = None;
             let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
                 let received = match element {
                     oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), session_snapshot),
                     _ => receive_row(bytes, session_snapshot),
                 };
                 Ok(received.unwrap_or_else(|error| {
-                    failed.get_or_insert(error);
+                    first_error.get_or_insert(error);
                     Value::Null
                 }))
             })?;
-            failed.map_or_else(|| Ok(Value::Array(Box::new(array))), Err)
+            first_error.map_or_else(|| Ok(Value::Array(Box::new(array))), Err)
         }
         None if builtin::range_subtype(oid).is_some_and(is_row) => receive_range(oid, bytes, session_snapshot),
         None if builtin::multirange_range(oid).and_then(builtin::range_subtype).is_some_and(is_row) => {

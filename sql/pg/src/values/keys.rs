@@ -26,6 +26,7 @@ pub fn is_bytewise(oid: u32) -> bool {
     if base_type::find_through_domains(oid).is_some() {
         return false;
     }
+
     let oid = crate::tree::base_type(oid);
     let subtype = builtin::range_subtype(oid);
     match builtin::type_by_oid(oid) {
@@ -81,6 +82,7 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
         let subtype = builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).unwrap_or_default();
         [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
     };
+
     match value {
         // Adding zero turns -0 into 0.
         Value::Float4(number) => *number = if number.is_nan() { f32::NAN } else { *number + 0.0 },
@@ -185,6 +187,7 @@ fn encode_numeric(value: &Numeric, out: &mut Vec<u8>) {
         _ if value.digits().is_empty() => return out.push(2),
         sign => sign == NumericSign::Negative,
     };
+
     out.push(if negative { 1 } else { 3 });
     let start = out.len();
     out.extend_from_slice(&(value.weight() ^ i16::MIN).to_be_bytes());
@@ -192,8 +195,11 @@ fn encode_numeric(value: &Numeric, out: &mut Vec<u8>) {
         out.extend_from_slice(&(digit + 1).to_be_bytes());
     }
     out.extend_from_slice(&[0, 0]);
+
     if negative {
-        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut out[start..] {
+            *byte = !*byte;
+        }
     }
 }
 
@@ -211,6 +217,7 @@ mod tests {
             write(oid, value, &mut out).unwrap();
             out
         };
+
         for a in texts {
             for b in texts {
                 let left = value(a);

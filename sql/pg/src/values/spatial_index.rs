@@ -77,11 +77,13 @@ impl SpatialKey {
             [shape, Value::Float8(distance)] if *distance >= 0.0 => (shape, *distance),
             _ => return None,
         };
+
         let bounds = self.space.bounds(&postgis::decode(shape).ok()?.shape)?;
         let space = self.space;
         let area = SearchArea { space, bounds: space.reach(bounds, 0.0), margin: space.margin(distance) };
         let (mut cells, larger) = self.covering(bounds, distance, SEARCH_CELLS);
         cells.retain(|cell| area.touches(*cell));
+
         let runs = cells.chunk_by(|one, next| one.precedes(*next));
         let runs = runs.map(|run| TermQuery::Between(run[0].term(), run[run.len() - 1].last_term()));
         let terms = runs.chain(larger.into_iter().map(|cell| TermQuery::Term(cell.term())));

@@ -54,6 +54,7 @@ pub fn search(operator: &str, operand: &Value) -> Option<TermQuery> {
     if let Value::Inet(address) = operand {
         return network_query(operator, address);
     }
+
     let numbers = Some(decode_coordinates(operand)).filter(|all| all.iter().all(|number| number.is_finite()))?;
     let rectangle = |x, y| TermQuery::All(vec![coordinate_range_query(X, x), coordinate_range_query(Y, y)]);
     Some(match (operator, &numbers[..]) {

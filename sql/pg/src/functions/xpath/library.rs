@@ -97,6 +97,7 @@ impl XPathContext<'_> {
                 .nodes()
                 .map(|nodes| XPathValue::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
         };
+
         Ok(match (name, arguments.len()) {
             ("last", 0) => XPathValue::Number(self.size as f64),
             ("position", 0) => XPathValue::Number(self.position as f64),

@@ -53,8 +53,12 @@ fn evaluate_path(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(XmlDocu
     if path.is_empty() {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
     }
+
     let tree = XmlDocument::parse(text)?;
-    tree.warnings.iter().for_each(|warning| call.session.warn(Error::new(SqlState::WARNING, warning.as_str())));
+    for warning in &tree.warnings {
+        call.session.warn(Error::new(SqlState::WARNING, warning.as_str()));
+    }
+
     let result = XPathContext { tree: &tree, node: XmlDocument::ROOT, position: 1, size: 1 }
         .evaluate(&syntax::parse(path, &namespaces)?)?;
     Ok(Some((tree, result)))
@@ -66,12 +70,13 @@ fn read_namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping")
             .with_detail("The array must be two-dimensional with length of the second axis equal to 2.".to_owned()));
     }
-    let mut all = Vec::new();
+
+    let mut namespaces = Vec::new();
     for pair in pairs.values.chunks(2) {
         let [Some(Value::Text(prefix)), Some(Value::Text(uri))] = pair else {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "neither namespace name nor URI may be null"));
         };
-        all.push((prefix.as_str(), uri.as_str()));
+        namespaces.push((prefix.as_str(), uri.as_str()));
     }
-    Ok(all)
+    Ok(namespaces)
 }

@@ -143,10 +143,12 @@ impl<'a> Parser<'a> {
         if let Some(operators) = OPERATORS.get(level) {
             return self.operator_chain(operators, |parser| parser.binary(level + 1));
         }
+
         let mut sign: Option<f64> = None;
         while self.eat("-") {
             sign = Some(-sign.unwrap_or(1.0));
         }
+
         let union = self.operator_chain(&["|"], Self::path)?;
         Ok(match sign {
             Some(sign) => Expr::Chain(Box::new(union), vec![("*", Expr::Number(sign))]),
@@ -166,6 +168,7 @@ impl<'a> Parser<'a> {
             }
             None => (Expr::ContextNode, vec![self.step()?]),
         };
+
         loop {
             if self.eat("//") {
                 steps.push(any_node_step(Axis::DescendantOrSelf));
@@ -189,16 +192,19 @@ impl<'a> Parser<'a> {
             self.take(length);
             return Ok(Some(Expr::Number(number)));
         }
+
         if self.eat("(") {
             let inner = self.expression()?;
             return self.expect(")").map(|()| Some(inner));
         }
+
         let is_function = |name: &&str| !matches!(*name, "node" | "text" | "comment" | "processing-instruction");
         let Some(name) = self.name_before("(").filter(is_function) else {
             return Ok(self.literal()?.map(Expr::Literal));
         };
         self.take(name.len());
         self.expect("(")?;
+
         let mut arguments = Vec::new();
         while !self.eat(")") {
             if !arguments.is_empty() {
@@ -249,8 +255,10 @@ impl<'a> Parser<'a> {
             "namespace" => return Err(not_yet("the XPath axis namespace")),
             _ => return Err(self.syntax_error()),
         };
+
         self.take(name.len());
-        self.expect("::").map(|()| axis)
+        self.expect("::")?;
+        Ok(axis)
     }
 
     fn node_test(&mut self, axis: Axis) -> Result<NodeTest> {
@@ -262,11 +270,13 @@ impl<'a> Parser<'a> {
                 "processing-instruction" => Some(NodeKind::Instruction),
                 _ => return Err(self.syntax_error()),
             };
+
             self.take(name.len());
             self.expect("(")?;
             let local_name = if kind == Some(NodeKind::Instruction) { self.literal()? } else { None };
             return self.expect(")").map(|()| NodeTest { kind, namespace: None, local_name });
         }
+
         let mut namespace = None;
         if let Some(prefix) = self.name_before(":") {
             let binding = self
@@ -281,6 +291,7 @@ impl<'a> Parser<'a> {
             self.take(prefix.len());
             self.expect(":")?;
         }
+
         let kind = Some(if axis == Axis::Attribute { NodeKind::Attribute } else { NodeKind::Element });
         if self.eat("*") {
             return Ok(NodeTest { kind, namespace, local_name: None });

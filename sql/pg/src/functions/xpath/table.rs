@@ -18,12 +18,14 @@ pub(crate) fn rows(
     columns: &[(&str, u32)],
 ) -> Result<Vec<Vec<Option<String>>>> {
     let tree = XmlDocument::parse(document)?;
+
     let parse = |path: &str, kind: &str| match path {
         "" => Err(Error::new(SqlState::DATA_EXCEPTION, format!("{kind} path filter must not be empty string"))),
         _ => syntax::parse(path, namespaces),
     };
     let row_path = parse(row_path, "row")?;
     let paths = columns.iter().map(|(path, _)| parse(path, "column")).collect::<Result<Vec<_>>>()?;
+
     let focus = |node| XPathContext { tree: &tree, node, position: 1, size: 1 };
     let XPathValue::Nodes(nodes) = focus(XmlDocument::ROOT).evaluate(&row_path)? else { return Ok(Vec::new()) };
     let row = |node: usize| {
