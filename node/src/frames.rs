@@ -27,14 +27,15 @@ pub struct Sender {
 /// The `Transport` of `raftstore`: resolves store ids to addresses, and adds the sender's identity.
 pub struct FrameTransport {
     sender: Sender,
+    max_version: u32,
     book: Arc<AddressBook>,
     frames: Arc<dyn FrameSender>,
 }
 
 impl FrameTransport {
-    /// Creates the transport of `sender`.
-    pub fn new(sender: Sender, book: Arc<AddressBook>, frames: Arc<dyn FrameSender>) -> Self {
-        FrameTransport { sender, book, frames }
+    /// Creates the transport of `sender`, whose build supports cluster versions up to `max_version`.
+    pub fn new(sender: Sender, max_version: u32, book: Arc<AddressBook>, frames: Arc<dyn FrameSender>) -> Self {
+        FrameTransport { sender, max_version, book, frames }
     }
 }
 
@@ -52,7 +53,7 @@ impl Transport for FrameTransport {
             to_store: to.0,
             messages,
             boot_id,
-            max_version: proto::version::LATEST,
+            max_version: self.max_version,
         };
         self.frames.send(&address, frame);
     }
@@ -107,7 +108,7 @@ pub fn refusal<'a>(me: &Sender, book: &AddressBook, route: impl Into<ClaimedRout
     }
 
     match book.uuid(StoreId(from)) {
-        Some(known_uuid) if !uuid.is_empty() && known_uuid != *uuid => Some(format!(
+        Some(known_uuid) if known_uuid != *uuid => Some(format!(
             "Raft frame from a data directory that is not the one of s{from}: it must join as a new store"
         )),
         _ => None,

@@ -14,7 +14,6 @@ use kv::{Clock, Spawn, StoreScan};
 use parking_lot::Mutex;
 use proto::{
     ClusterId, PD_REGION, StoreId,
-    version::Feature,
     wire::{
         self, AcceptRequest, AcceptResponse, FoundingRecord, HeartbeatRequest, HeartbeatResponse, KvRequest,
         KvResponse, PdRequest, PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame,
@@ -275,16 +274,16 @@ impl Node {
         let engine = self.drivers.engine.clone();
         let log = self.drivers.log.clone();
         bootstrap(&*engine, &*log, store, &regions)?;
-        let votes_without_data = self.drivers.version.current().targets(Feature::VoteWithoutData);
-        let store_config =
-            StoreConfig { store, boot_id: self.membership.boot_id(), votes_without_data, ..self.config.store.clone() };
+        let store_config = StoreConfig { store, boot_id: self.membership.boot_id(), ..self.config.store.clone() };
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
 
         if let Some(links) = &self.drivers.links {
             links.set_store(handle.clone());
         }
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
-        let transport = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
+        let max_version = self.drivers.version.build().max_version;
+        let transport =
+            FrameTransport::new(sender.clone(), max_version, self.book.clone(), self.drivers.frames.clone());
         let running = self.assemble(cluster, sender, record, regions, handle.clone(), pd)?;
         if self.running.set(running).is_err() {
             return Err(StartError::Refused("the node was started before".into()));

@@ -6,7 +6,10 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use proto::wire::{Build, ClusterVersion};
+use proto::{
+    version::OLDEST,
+    wire::{Build, ClusterVersion},
+};
 
 /// Syncs a cluster version to the data directory. The error says why that failed.
 pub type SyncVersion = Arc<dyn Fn(ClusterVersion) -> Result<(), String> + Send + Sync>;
@@ -14,10 +17,10 @@ pub type SyncVersion = Arc<dyn Fn(ClusterVersion) -> Result<(), String> + Send +
 /// The cluster version as one node knows it. It has been synced to the data directory, and it never goes back.
 pub struct NodeVersion {
     build: Build,
-    /// The cluster version stored in the data directory; `None` until a new directory has joined a cluster.
-    persisted: Mutex<Option<ClusterVersion>>,
+    /// The cluster version stored in the data directory. A new directory has the oldest one that the build supports.
+    persisted: Mutex<ClusterVersion>,
     persist: SyncVersion,
-    /// A copy of `persisted` that needs no lock, because each written row reads it: `target`, then `active`, in 32 bits
+    /// A copy of `persisted` that needs no lock, because each Raft frame reads it: `target`, then `active`, in 32 bits
     /// each.
     current: AtomicU64,
 }
@@ -28,14 +31,14 @@ fn pack(version: ClusterVersion) -> u64 {
 
 impl NodeVersion {
     /// Creates a node's view of the cluster version. `synced` is the version stored in its data directory.
-    pub fn new(build: Build, synced: Option<ClusterVersion>, sync: SyncVersion) -> Arc<NodeVersion> {
-        let current = AtomicU64::new(pack(ClusterVersion::or_first(synced)));
+    pub fn new(build: Build, synced: ClusterVersion, sync: SyncVersion) -> Arc<NodeVersion> {
+        let current = AtomicU64::new(pack(synced));
         Arc::new(NodeVersion { build, persisted: Mutex::new(synced), persist: sync, current })
     }
 
     /// Creates a `NodeVersion` that does not persist the cluster version, for a node with in-memory engines.
     pub fn in_memory() -> Arc<NodeVersion> {
-        NodeVersion::new(Build::current(), None, Arc::new(|_| Ok(())))
+        NodeVersion::new(Build::current(), ClusterVersion::at(OLDEST), Arc::new(|_| Ok(())))
     }
 
     /// The build that this node runs.
@@ -55,11 +58,11 @@ impl NodeVersion {
     /// After an error the node must stop: its build does not support the version, or the disk has failed.
     pub fn learn(&self, version: Option<ClusterVersion>) -> Result<(), String> {
         let mut synced = self.persisted.lock();
-        let latest = ClusterVersion::or_first(version).merge(synced.unwrap_or_default());
-        if *synced != Some(latest) {
+        let latest = synced.merge(version.unwrap_or_default());
+        if *synced != latest {
             self.build.check(latest)?;
             (self.persist)(latest)?;
-            *synced = Some(latest);
+            *synced = latest;
             self.current.store(pack(latest), Ordering::Release);
         }
         Ok(())
@@ -78,12 +81,18 @@ mod tests {
             recorded.lock().push(version.target);
             Ok(())
         };
-        let build = Build { min_version: 1, max_version: 2, ..Build::current() };
-        let node = NodeVersion::new(build, None, Arc::new(sync));
-        for version in [None, Some(ClusterVersion::at(1)), Some(ClusterVersion::at(2)), None] {
+        let founded = ClusterVersion::at(OLDEST);
+        let upgraded = ClusterVersion::at(OLDEST + 1);
+        let build = Build { max_version: upgraded.target, ..Build::current() };
+        let node = NodeVersion::new(build, founded, Arc::new(sync));
+
+        for version in [None, Some(founded), Some(upgraded), Some(founded), None] {
             node.learn(version).unwrap();
         }
-        assert!(node.learn(Some(ClusterVersion { active: 2, target: 3 })).unwrap_err().contains("too old"));
-        assert_eq!((writes.lock().clone(), node.current()), (vec![1, 2], ClusterVersion::at(2)));
+        let unsupported = ClusterVersion { target: upgraded.target + 1, ..upgraded };
+        assert!(node.learn(Some(unsupported)).unwrap_err().contains("too old"));
+
+        assert_eq!(*writes.lock(), [upgraded.target]);
+        assert_eq!(node.current(), upgraded);
     }
 }

@@ -23,8 +23,6 @@ pub struct StoreConfig {
     pub boot_id: u64,
     /// Whether idle regions hibernate, that is, stop their Raft ticks and heartbeats.
     pub hibernates: bool,
-    /// Whether uninitialised replicas vote. It must be off while the store may go back to a build that forgets such votes.
-    pub votes_without_data: bool,
     /// How long a leader may delay and batch the appends for a follower that it does not need for a quorum. Zero sends
     /// each append at once.
     pub spare_pause: Duration,
@@ -56,7 +54,6 @@ impl StoreConfig {
             clock_drift: Duration::from_millis(50),
             boot_id: seed,
             hibernates: true,
-            votes_without_data: true,
             spare_pause: Duration::from_millis(20),
             log: LogBounds::default(),
             sync_every: Duration::from_secs(10),

@@ -87,7 +87,7 @@ pub struct StartOptions {
     /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
-    /// For testing upgrades: makes the node behave like a build that supports only these cluster versions.
+    /// For testing upgrades: makes the node behave like a build that supports these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
     /// The flags for replica placement.
@@ -456,13 +456,13 @@ impl StartOptions {
     }
 }
 
-/// Returns the description of this build. If `--cluster-versions` is given, the result claims to support only that
-/// range of cluster versions.
+/// Returns the description of this build. If `--cluster-versions` is given, the result claims to support that range
+/// of cluster versions instead.
 fn build_info(versions: Option<&str>) -> anyhow::Result<Build> {
     let current = Build::current();
     let Some(text) = versions else { return Ok(current) };
     let oldest = current.min_version;
-    let latest = current.max_version;
+    let latest = proto::version::NEXT_FOR_TESTS;
     let parsed = text.split_once('-').and_then(|(min, max)| min.parse().ok().zip(max.parse().ok()));
     let (min_version, max_version) = parsed
         .filter(|(min, max)| oldest <= *min && min <= max && *max <= latest)

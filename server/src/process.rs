@@ -59,9 +59,6 @@ const SESSION_GRACE: Duration = Duration::from_secs(5);
 /// How long a graceful shutdown waits for Raft leader transfers, which normally take one or two election timeouts.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
-/// The number of times that startup tries to upgrade the definitions stored in the catalog. If all attempts fail, the
-/// node serves SQL anyway, and the next node that starts tries again.
-const UPGRADE_ATTEMPTS: u32 = 20;
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
@@ -143,7 +140,7 @@ impl Server {
         }
 
         let version = node_version(&settings, &data_dir)?;
-        let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone(), version.clone()));
+        let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
         let engine = storage.engine.clone();
         let log = storage.log.clone();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
@@ -155,7 +152,7 @@ impl Server {
             engine,
             log,
             runner: threads.clone(),
-            rpc: Arc::new(GrpcRpc::new(channels.clone(), tasks.clone(), version.clone())),
+            rpc: Arc::new(GrpcRpc::new(channels.clone(), tasks.clone())),
             frames: streams.clone(),
             links: Some(LinkMonitor::new(Arc::new(GrpcLinks::new(tls.clone(), routes.clone())), clock.clone())),
             clock,
@@ -244,15 +241,6 @@ impl Server {
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
         while let Err(error) = sql_node.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
-            SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
-        }
-        let pd = Arc::clone(&gateway.config().pd);
-        pg::dialect::follow_postgres15_until(move || {
-            pd.known_cluster_version().targets(proto::version::Feature::Postgres18)
-        });
-        for attempts_left in (0..UPGRADE_ATTEMPTS).rev() {
-            let Err(error) = ddl::upgrade::upgrade_definitions(&gateway).await else { break };
-            tracing::error!(%error, attempts_left, "the stored definitions cannot be upgraded");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
         let settings = &self.settings;

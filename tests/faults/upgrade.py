@@ -1,11 +1,12 @@
 """A rolling upgrade, a rollback and a second upgrade of three nodes under load.
 
-    ./dev faults upgrade --old BINARY [--seconds 240] [--dir DIR]
+    ./dev faults upgrade [--old BINARY] [--seconds 240] [--dir DIR]
 
-The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster
-version 2 or 3. The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version
-must be refused until the upgrade is finalized, and finalizing must be refused while an old node runs. Large writes run
-through a new node before and after finalizing. Fails when a check is missed.
+The nodes go from the old build to the new one, back, and forward again, one at a time. The old build is BINARY, or else
+the current one. The new build is the current one, which claims the next cluster version, whose only feature exists for
+tests. The bank workload and a retrying writer use all nodes meanwhile. That feature must be refused until the upgrade
+is finalized, and finalizing must be refused while an old node runs. Large writes run through a new node before and
+after finalizing. Fails when a check is missed.
 """
 
 import argparse
@@ -21,6 +22,7 @@ import sys
 import tempfile
 import threading
 import time
+import typing
 
 import psycopg
 
@@ -31,9 +33,11 @@ from tests.harness.servers import READY_SECONDS, FlareDB
 from tests.harness.systems import logs_on_failure
 
 NODES = 3
-NEW_CLUSTER_VERSION = 4
+# `OLDEST` and `NEXT_FOR_TESTS` of proto/src/version.rs.
+OLD_CLUSTER_VERSION = 5
+NEW_CLUSTER_VERSION = 6
 # A statement that needs the new cluster version, and its SQLSTATE until the upgrade is finalized.
-GATED_STATEMENT = "CREATE OR REPLACE VIEW upgrade_gate AS SELECT uuidv7()"
+GATED_STATEMENT = "CREATE TABLE IF NOT EXISTS flaredb_upgrade_test (k int)"
 NOT_FINALIZED = "55000"
 # What a client may see while nodes restart. "connection" stands for errors without an SQLSTATE.
 ALLOWED_ERRORS = {"connection", "57P01", "57P03", "40001", "40003", "08007"}
@@ -46,36 +50,44 @@ BANK_RATE = 100
 LARGE_ROWS = 20_000
 
 
+class Build(typing.NamedTuple):
+    """A binary, and the flags with which its nodes start."""
+
+    binary: str
+    flags: list[str]
+
+
 class MixedCluster(FlareDB):
-    """A cluster whose nodes each run the binary in `binaries`. `ctl` uses the binary of the node that it asks."""
+    """A cluster whose nodes each run the build in `builds`. `ctl` uses the binary of the node that it asks."""
 
     def __init__(self, folder, old):
         super().__init__(folder, pinned=False, count=NODES)
-        self.old, self.new = str(old.resolve()), self.binary
-        self.binaries = [self.old] * NODES
+        self.old = Build(str(old.resolve()) if old else self.binary, [])
+        self.new = Build(self.binary, [f"--cluster-versions={OLD_CLUSTER_VERSION}-{NEW_CLUSTER_VERSION}"])
+        self.builds = [self.old] * NODES
 
     def start(self, n):
-        self.binary = self.binaries[n]
+        self.binary, self.flags = self.builds[n]
         return super().start(n)
 
     def command(self, n, program, *arguments):
-        return [self.binaries[n], *super().command(n, program, *arguments)[1:]]
+        return [self.builds[n].binary, *super().command(n, program, *arguments)[1:]]
 
-    def replace(self, n, binary):
-        """Stops node `n` with SIGTERM, starts it with `binary`, and waits until it is ready."""
+    def replace(self, n, build):
+        """Stops node `n` with SIGTERM, starts it with `build`, and waits until it is ready."""
         self.processes[n].terminate()
         try:
             self.processes[n].wait(READY_SECONDS)
         except subprocess.TimeoutExpired:
             self.kill(n)
             raise SystemExit(f"node {n + 1} did not exit within {READY_SECONDS} s of SIGTERM") from None
-        self.binaries[n] = binary
+        self.builds[n] = build
         self.restart(n)
         wait_for(f"/readyz of node {n + 1}", READY_SECONDS, lambda: self.is_ready(n))
 
     def is_ready(self, n):
         if (code := self.processes[n].poll()) is not None:
-            raise SystemExit(f"node {n + 1} exited with code {code} under {self.binaries[n]}")
+            raise SystemExit(f"node {n + 1} exited with code {code} under {self.builds[n]}")
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http[n], timeout=5)) as connection:
             try:
                 connection.request("GET", "/readyz")
@@ -170,23 +182,23 @@ def write_large(cluster, checks, model, step, gateway):
     checks.holds(f"{step}: a large COPY, UPDATE and DELETE leave the right rows", not differences, differences)
 
 
-def roll(cluster, checks, model, name, binary):
-    """Replaces each node's binary in turn, and checks after each that the new version is still unavailable."""
+def roll(cluster, checks, model, name, build):
+    """Replaces each node's build in turn, and checks after each that the new version is still unavailable."""
     for n in range(NODES):
         began = time.monotonic()
-        cluster.replace(n, binary)
+        cluster.replace(n, build)
         print(f"{name}: node {n + 1} is ready after {time.monotonic() - began:.1f} s", flush=True)
         time.sleep(PAUSE_SECONDS)
-        new_nodes = [m for m in range(NODES) if cluster.binaries[m] == cluster.new]
+        new_nodes = [m for m in range(NODES) if cluster.builds[m] == cluster.new]
         if not new_nodes:
             continue
         step, state = f"{name}, {len(new_nodes)} new", run_gated_statement(cluster, new_nodes[-1])
-        checks.holds(f"{step}: a view of uuidv7() fails with {NOT_FINALIZED}", state == NOT_FINALIZED, state)
+        checks.holds(f"{step}: the gated statement fails with {NOT_FINALIZED}", state == NOT_FINALIZED, state)
         if n in (0, NODES - 1):
             write_large(cluster, checks, model, step, new_nodes[-1])
         if len(new_nodes) < NODES:
             done = finalize(cluster, new_nodes[-1])
-            is_refused = done.returncode != 0 and "unrecognized subcommand" not in done.stderr
+            is_refused = done.returncode != 0
             checks.holds(f"{step}: finalize-upgrade is refused", is_refused, done.stderr.strip().split("\n")[0])
 
 
@@ -205,13 +217,13 @@ def finish_upgrade(cluster, checks):
     checks.holds(f"the cluster version is {NEW_CLUSTER_VERSION}", is_new)
     for n in range(NODES):
         checks.holds(
-            f"a view of uuidv7() succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok")
+            f"the gated statement succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok")
         )
 
 
 def start_bank(stack, cluster, folder, seconds):
     dsn = ["--dsn", ",".join(f"127.0.0.1:{port}" for port in cluster.sql)]
-    subprocess.run([cluster.new, "workload", "init", "bank", *dsn], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([cluster.new.binary, "workload", "init", "bank", *dsn], check=True, stdout=subprocess.DEVNULL)
     options = [
         "--prepared",
         "--sessions",
@@ -225,7 +237,7 @@ def start_bank(stack, cluster, folder, seconds):
     ]
     with open(folder / "bank.out", "w") as output:
         bank = subprocess.Popen(
-            [cluster.new, "workload", "run", "bank", *dsn, *map(str, options)], stdout=output, stderr=output
+            [cluster.new.binary, "workload", "run", "bank", *dsn, *map(str, options)], stdout=output, stderr=output
         )
     stack.callback(bank.kill)
     return bank
@@ -236,8 +248,8 @@ def upgrade(stack, cluster, folder, checks, seconds):
     model = Model("upgrade", random.Random(0))
     with Writer(cluster) as writer:
         time.sleep(PAUSE_SECONDS)
-        for name, binary in [("upgrade", cluster.new), ("rollback", cluster.old), ("second upgrade", cluster.new)]:
-            roll(cluster, checks, model, name, binary)
+        for name, build in [("upgrade", cluster.new), ("rollback", cluster.old), ("second upgrade", cluster.new)]:
+            roll(cluster, checks, model, name, build)
         finish_upgrade(cluster, checks)
         write_large(cluster, checks, model, "finalized", 0)
         left = bank_ends - time.monotonic()
@@ -254,7 +266,9 @@ def main():
     parser = argparse.ArgumentParser(
         prog="./dev faults upgrade", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--old", type=pathlib.Path, required=True, metavar="BINARY", help="the build to upgrade from")
+    parser.add_argument(
+        "--old", type=pathlib.Path, metavar="BINARY", help="the build to upgrade from; by default the current one"
+    )
     parser.add_argument(
         "--seconds", type=int, default=240, help="the duration of the bank workload; it must outlast all restarts"
     )
@@ -267,8 +281,6 @@ def main():
             stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-upgrade-", dir=options.dir))
         )
         cluster = MixedCluster(folder / "flaredb", options.old)
-        if cluster.old == cluster.new:
-            parser.error("--old names the current build")
         stack.enter_context(cluster)
         with logs_on_failure(folder):
             upgrade(stack, cluster, folder, checks, options.seconds)

@@ -1,6 +1,7 @@
 //! Clusters of real `flaredb` processes on loopback ports and temporary folders.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -8,7 +9,7 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -152,6 +153,18 @@ pub fn output(command: &mut Command) -> Result<String> {
     let out = command.output()?;
     ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr).trim());
     Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
+}
+
+/// Returns when `directory`, and each file and folder below it, was last changed.
+pub fn modification_times(directory: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let modified = directory.metadata().and_then(|metadata| metadata.modified()).expect("a time");
+    let mut times = BTreeMap::from([(directory.to_owned(), modified)]);
+    if directory.is_dir() {
+        for entry in fs::read_dir(directory).expect("a directory") {
+            times.extend(modification_times(&entry.expect("an entry").path()));
+        }
+    }
+    times
 }
 
 /// Connects a client, and runs its connection in a background task.

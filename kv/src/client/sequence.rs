@@ -3,7 +3,6 @@
 use futures::future::BoxFuture;
 use proto::{
     KeyRange,
-    version::Feature,
     wire::{FlushSequencesRequest, SequenceRequest, SequenceState, kv_request::Body, kv_response},
 };
 
@@ -15,19 +14,10 @@ use super::{
 use crate::{Error, error::KeyErrorClass};
 
 impl Client {
-    /// Returns whether the cluster version lets leaders hand out the values of sequences.
-    pub fn leaders_serve_sequences(&self) -> bool {
-        self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
-    }
-
-    /// Sends a request to the leader of a sequence. Returns `None` if the sequence's key was deleted, or the cluster
-    /// version lacks the request. The caller then uses a transaction.
+    /// Sends a request to the leader of a sequence. Returns `None` if the sequence's key was deleted. The caller
+    /// then uses a transaction.
     pub fn call_sequence(&self, request: SequenceRequest) -> BoxFuture<'_, Result<Option<SequenceState>, Error>> {
         Box::pin(async move {
-            if !self.leaders_serve_sequences() {
-                return Ok(None);
-            }
-
             let deadline = self.deadline();
             let mut backoff = Backoff::ROUTING;
             loop {
@@ -55,7 +45,7 @@ impl Client {
     pub fn flush_sequences(&self, mut range: KeyRange) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let request = |part: KeyRange| Body::FlushSequences(FlushSequencesRequest { range: Some((&part).into()) });
-            while self.leaders_serve_sequences() {
+            loop {
                 let (part, _) = self.call_clipped(&range, false, ReadSource::Leader, self.deadline(), request).await?;
                 if part.end == range.end {
                     break;

@@ -1,12 +1,9 @@
 //! Service safe points: durable claims at PD on old versions, and on the rows of dropped tables.
-//!
-//! They need the cluster version of [`Feature::LogicalReplication`].
 
 use std::time::Duration;
 
 use proto::{
     Timestamp,
-    version::Feature,
     wire::{
         ServiceSafePoint, ServiceSafePointsRequest,
         service_safe_points_request::{Change, Claim},
@@ -43,9 +40,6 @@ impl Client {
     /// Returns the timestamp at which the last unsafe recovery has begun a new timeline, or zero if there was none.
     /// Reads before it may see other commits than they saw at the time.
     pub async fn timeline_start(&self) -> Result<Timestamp, Error> {
-        if !self.inner.pd.known_cluster_version().targets(Feature::LogicalReplication) {
-            return Ok(Timestamp::ZERO);
-        }
         let answer = self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: None }).await?;
         Ok(Timestamp(answer.timeline_start))
     }
@@ -53,9 +47,6 @@ impl Client {
     /// Returns whether the rows of tables that were dropped up to `until` may be deleted, because no service safe point
     /// lies before it. If so, PD refuses such a safe point from then on.
     pub async fn may_delete_dropped(&self, until: Timestamp) -> Result<bool, Error> {
-        if !self.inner.pd.cluster_version().await?.allows(Feature::LogicalReplication) {
-            return Ok(true);
-        }
         Ok(self.update_service_safe_point(Change::DeleteDroppedUntil(until.0)).await?.is_none())
     }
 

@@ -28,6 +28,7 @@ pub mod record;
 use bytes::Bytes;
 use proto::{
     StoreId,
+    version::OLDEST,
     wire::{FoundingRecord, ProbeRequest, ProbeResponse},
 };
 
@@ -160,6 +161,9 @@ impl FoundingState {
         }
 
         record::regions(record)?;
+        if record.cluster_version < OLDEST {
+            return Err(format!("{me} founds no cluster below cluster version {OLDEST}"));
+        }
         if !record.founders.iter().any(|f| f.address == *me && f.uuid == self.me.uuid) {
             return Err(format!(
                 "the record of cluster {:x} does not name {me} with its data directory",
@@ -189,6 +193,12 @@ impl FoundingState {
                 // record).
                 Ok(a) if !a.refusal.is_empty() && self.stored_record.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
+                }
+                Ok(a) if a.max_version < OLDEST && self.stored_record.is_none() => {
+                    return Step::Fail(format!(
+                        "{address} runs a build below cluster version {OLDEST}, with which this one cannot share a \
+                         cluster: start a new cluster, and copy each database into it with pg_dump"
+                    ));
                 }
                 Ok(a) if a.uuid == self.me.uuid => {
                     return Step::Fail(format!(

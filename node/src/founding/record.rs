@@ -37,7 +37,7 @@ pub struct Proposal {
 #[cfg(test)]
 impl Proposal {
     pub(crate) fn new(cluster_id: u64, user_regions: u32) -> Proposal {
-        Proposal { cluster_id, user_regions, max_version: 1 }
+        Proposal { cluster_id, user_regions, max_version: proto::version::LATEST }
     }
 }
 

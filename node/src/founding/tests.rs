@@ -210,3 +210,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_shares_no_cluster_with_a_build_below_the_oldest_version() {
+    let mut world = World::default();
+    world.add("a:1", "a:1,b:1");
+    world.add("b:1", "a:1,b:1");
+    world.me("a:1").proposal.max_version = OLDEST - 1;
+
+    let answers = world.answers("b:1");
+    let step = world.me("b:1").round(&answers);
+    assert!(matches!(&step, Step::Fail(reason) if reason.contains("pg_dump")), "{step:?}");
+
+    let answers = world.answers("a:1");
+    let Step::Sync(record) = world.me("a:1").round(&answers) else { panic!("the first founder proposes") };
+    assert!(world.me("b:1").accept(&record).is_err());
+}

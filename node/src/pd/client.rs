@@ -559,7 +559,7 @@ fn unexpected_response() -> PdError {
 #[async_trait]
 impl kv::Pd for PdClient {
     async fn cluster_version(&self) -> Result<wire::ClusterVersion, PdError> {
-        Ok(wire::ClusterVersion::or_first(self.cluster_status().await?.version))
+        Ok(self.cluster_status().await?.version.unwrap_or_default())
     }
 
     fn known_cluster_version(&self) -> wire::ClusterVersion {
@@ -687,7 +687,7 @@ impl kv::Pd for PdClient {
             store_id: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
             boot_id: self.inner.boot_id.load(Ordering::Relaxed),
             outlived: self.inner.restart_fenced.load(Ordering::Relaxed),
-            max_version: proto::version::LATEST,
+            max_version: self.inner.drivers.version.build().max_version,
         };
         match self.call(Body::CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms)).await? {
             Out::CatalogLease(lease) => Ok(lease),

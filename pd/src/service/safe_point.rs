@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use proto::{StoreId, version::Feature, wire};
+use proto::{StoreId, wire};
 
 use super::{RequestError, Service, load_u64};
 use crate::{
@@ -54,9 +54,9 @@ impl Service {
     ) -> Result<wire::ServiceSafePointsResponse, RequestError> {
         // The lock also keeps the GC safe point from advancing between the check of a claim and its write.
         let _writer = self.write_lock.lock().await;
-        let (before, safe_point, version) = {
+        let (before, safe_point) = {
             let state = self.state.lock();
-            (state.safe_point.services.clone(), state.safe_point.now().refuse_below, state.version)
+            (state.safe_point.services.clone(), state.safe_point.now().refuse_below)
         };
         let now = self.oracle.lock().tso.last();
 
@@ -65,10 +65,6 @@ impl Service {
             let timeline_start = before.timeline_start;
             return Ok(wire::ServiceSafePointsResponse { obstacle: None, points, timeline_start });
         };
-        if !version.allows(Feature::LogicalReplication) {
-            let since = Feature::LogicalReplication.since();
-            return Err(RequestError::Refused(format!("service safe points need cluster version {since}")));
-        }
         let obstacle = match service_safe_points::changed(&before, change, now, safe_point) {
             Ok(after) if after == before => None,
             Ok(after) => {

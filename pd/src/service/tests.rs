@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use proto::{
     Epoch, PeerId, PeerRole, RegionId, Timestamp, keyspace,
+    version::{LATEST, NEXT_FOR_TESTS, OLDEST},
     wire::{
         CatalogLeaseRequest, CatalogPublishRequest, HeartbeatRequest, MoveLeaderRequest, PlanRequest,
         RegisterStoreRequest, Store, StoreStatus, TimestampRequest, plan_request,
@@ -67,7 +68,8 @@ impl MetaStore for Meta {
 const CLUSTER: ClusterId = ClusterId(0xC);
 
 fn founder(id: u64) -> Store {
-    Store { id, address: format!("n{id}:1"), uuid: vec![id as u8; 16].into(), ..Store::default() }
+    let build = Some(wire::Build::current());
+    Store { id, address: format!("n{id}:1"), uuid: vec![id as u8; 16].into(), build, ..Store::default() }
 }
 
 async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
@@ -91,7 +93,7 @@ async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
         term: Term(term),
         founders: (1..=3).map(founder).collect(),
         founded: vec![pd_region, user],
-        founded_version: 1,
+        founded_version: LATEST,
         rules: Rules::default(),
         #[cfg(feature = "planted-bugs")]
         planted: None,
@@ -208,7 +210,12 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     let pd = lead(&region, 5, now(0)).await;
     report_all(&pd, now(0)).await;
     let lease = |version| {
-        let request = CatalogLeaseRequest { gateway_id: 7, acknowledged_version: version, ..Default::default() };
+        let request = CatalogLeaseRequest {
+            gateway_id: 7,
+            acknowledged_version: version,
+            max_version: LATEST,
+            ..Default::default()
+        };
         Body::CatalogLease(request)
     };
     let publish = |version| Body::CatalogPublish(CatalogPublishRequest { version, ..Default::default() });
@@ -244,8 +251,13 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
 
 /// Requests a catalog lease for the gateway of `store`, and returns the response without waiting for a new version.
 async fn lease_of(pd: &Service, at: ClockReading, store: u64, version: u64) -> wire::CatalogLeaseResponse {
-    let request =
-        CatalogLeaseRequest { gateway_id: store, store_id: store, acknowledged_version: version, ..Default::default() };
+    let request = CatalogLeaseRequest {
+        gateway_id: store,
+        store_id: store,
+        acknowledged_version: version,
+        max_version: LATEST,
+        ..Default::default()
+    };
     let (CallOutcome::Done(response) | CallOutcome::Wait { otherwise: response, .. }) =
         pd.call(at, &PdRequest { header: None, body: Some(Body::CatalogLease(request)) }).await;
     let Some(pd_response::Body::CatalogLease(lease)) = response.body else { panic!("{response:?}") };
@@ -432,12 +444,8 @@ async fn service_safe_points_are_durable() {
     let claim = || request(Change::Set(Claim { service: "a".into(), ts: 7, ttl_ms: u64::MAX }));
     let region = Arc::new(Region1::default());
     let pd = lead(&region, 5, now(0)).await;
-    pd.state.lock().version = wire::ClusterVersion::at(2);
-    admin(&pd, now(0), claim()).await.expect_err("an older PD would ignore it");
-    pd.state.lock().version = wire::ClusterVersion::at(3);
     admin(&pd, now(0), claim()).await.expect("taken");
     let new = lead(&region, 6, now(0)).await;
-    new.state.lock().version = wire::ClusterVersion::at(3);
     let refusal = wire::ServiceSafePointsResponse { obstacle: Some(7), ..Default::default() };
     let answer = admin(&new, now(0), request(Change::DeleteDroppedUntil(8))).await;
     assert_eq!(answer, Ok(pd_response::Body::ServiceSafePoints(refusal)));
@@ -473,10 +481,10 @@ async fn timestamps_do_not_wait_for_the_picture() {
     assert!(pd.try_timestamps(now(1), 1).is_some());
 }
 
-/// Sends a heartbeat from store `id`. Its build supports cluster versions 1 to `max_version`, and it has persisted the
+/// Sends a heartbeat from store `id`. Its build supports cluster versions up to `max_version`, and it has persisted the
 /// cluster version `synced_version`.
 async fn report_build(pd: &Service, id: u64, max_version: u32, synced_version: u32) -> wire::HeartbeatResponse {
-    let build = Some(wire::Build { release: format!("0.{max_version}"), min_version: 1, max_version });
+    let build = Some(wire::Build { release: format!("0.{max_version}"), min_version: LATEST, max_version });
     let mut request = beat(id, now(0));
     request.store =
         Some(StoreStatus { store: Some(Store { build, synced_version, ..founder(id) }), ..Default::default() });
@@ -486,25 +494,33 @@ async fn report_build(pd: &Service, id: u64, max_version: u32, synced_version: u
 #[tokio::test]
 async fn a_version_is_active_only_after_every_store_has_synced_it() {
     let finalize = async |pd: &Service| ask(pd, now(0), Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {})).await;
-    let finalizing = wire::ClusterVersion { active: 1, target: 2 };
+    let finalizing = wire::ClusterVersion { active: LATEST, target: NEXT_FOR_TESTS };
     let region = Arc::new(Region1::default());
     let first = lead(&region, 5, now(0)).await;
-    for (id, max_version) in [(1, 2), (2, 2), (3, 1)] {
-        report_build(&first, id, max_version, 1).await;
+    for (id, max_version) in [(1, NEXT_FOR_TESTS), (2, NEXT_FOR_TESTS), (3, LATEST)] {
+        report_build(&first, id, max_version, LATEST).await;
     }
-    assert!(finalize(&first).await.refusal.contains("store 3 (n3:1) still runs release 0.1"));
-    report_build(&first, 3, 2, 1).await;
+    assert!(finalize(&first).await.refusal.contains(&format!("store 3 (n3:1) still runs release 0.{LATEST}")));
+    report_build(&first, 3, NEXT_FOR_TESTS, LATEST).await;
     assert_eq!(finalize(&first).await.body, Some(pd_response::Body::FinalizeUpgrade(finalizing)));
 
     // The next PD continues with the upgrade's second phase, which activates the version.
     let second = lead(&region, 6, now(0)).await;
-    report_build(&second, 1, 2, 2).await;
-    assert_eq!(report_build(&second, 2, 2, 2).await.version, Some(finalizing));
-    let downgraded = report_build(&second, 3, 1, 1).await;
+    report_build(&second, 1, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await;
+    assert_eq!(report_build(&second, 2, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await.version, Some(finalizing));
+    let downgraded = report_build(&second, 3, LATEST, LATEST).await;
     assert!(downgraded.refusal.contains("too old") && downgraded.version == Some(finalizing), "{downgraded:?}");
-    assert_eq!(report_build(&second, 3, 2, 2).await.version, Some(wire::ClusterVersion::at(2)));
+    assert_eq!(
+        report_build(&second, 3, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await.version,
+        Some(wire::ClusterVersion::at(NEXT_FOR_TESTS))
+    );
 
-    let lease = Body::CatalogLease(CatalogLeaseRequest { gateway_id: 7, store_id: 3, ..Default::default() });
+    let lease = Body::CatalogLease(CatalogLeaseRequest {
+        gateway_id: 7,
+        store_id: 3,
+        max_version: LATEST,
+        ..Default::default()
+    });
     assert!(ask(&second, now(0), lease).await.refusal.contains("too old"));
     let old = Store { id: 0, ..founder(4) };
     let refused = ask(
@@ -514,4 +530,17 @@ async fn a_version_is_active_only_after_every_store_has_synced_it() {
     )
     .await;
     assert!(refused.refusal.contains("too old"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_node_below_the_oldest_version_cannot_join() {
+    let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
+    let older = wire::Build { release: "0.1.0".to_owned(), min_version: 1, max_version: OLDEST - 1 };
+
+    for build in [Some(older), None] {
+        let store = Some(Store { id: 0, build, ..founder(4) });
+        let register = Body::RegisterStore(RegisterStoreRequest { store, predecessors: vec![] });
+        let answer = ask(&pd, now(0), register).await;
+        assert!(answer.refusal.contains("too old"), "{answer:?}");
+    }
 }

@@ -334,9 +334,7 @@ impl Replica {
         self.reject_inline_snapshot(&message)?;
 
         // A just-restarted replica may still back a leader's lease.
-        let may_vote =
-            !self.election.is_in_restart_vote_delay() && (self.is_initialised() || self.config.votes_without_data);
-        if message::asks_for_vote(kind) && !may_vote {
+        if message::asks_for_vote(kind) && self.election.is_in_restart_vote_delay() {
             debug!(region = self.region.id.0, from = from.id.0, "this replica may not vote yet");
             return Ok(());
         }

@@ -180,7 +180,7 @@ impl StoreCore {
         // A local replica that overlaps the range may be about to create this region by a split.
         let is_range_free =
             envelope.range.clone().is_some_and(|range| self.find_overlapping(&range.into(), &[]).is_none());
-        if !is_range_free || (asks_for_vote && !self.config.votes_without_data) {
+        if !is_range_free {
             if asks_for_vote {
                 self.absent.buffer_vote(region, message.from, self.config.election_ticks, envelope);
             }

@@ -14,7 +14,6 @@ use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 use proto::{
     KeyRange,
-    version::Feature,
     wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
 };
 use tokio::time::timeout;
@@ -23,7 +22,7 @@ use tools::progress::{self, ProgressBar};
 use super::{
     Nodes, Storage,
     encryption::KeyMismatch,
-    format::{self, FORMAT, FileEntry, Manifest},
+    format::{self, FORMAT, FileEntry, Manifest, UnsupportedVersion},
     nodes::backup_client,
 };
 
@@ -66,18 +65,15 @@ struct BackupJob<'a> {
     /// The id of the previous backup.
     previous_id: Option<u64>,
     /// The names of the previous backup's files, by their checksums.
-    earlier_files: BTreeMap<Vec<u8>, Option<String>>,
-    /// The number in the name of the next new file. `None` if files are named by their checksums.
-    next_file: Cell<Option<u64>>,
+    earlier_files: BTreeMap<Vec<u8>, String>,
+    /// The number in the name of the next new file.
+    next_file: Cell<u64>,
     is_cluster_busy: Cell<bool>,
     bytes_written: Cell<u64>,
 }
 
 /// Backs the cluster up. Returns the manifest and the bytes newly written.
 pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow::Result<(Manifest, u64)> {
-    let needed = Feature::LogicalReplication.since();
-    let has_names = nodes.cluster_version().await? >= needed;
-    ensure!(has_names || !storage.is_encrypted(), "an encrypted backup needs cluster version {needed}: upgrade first");
     storage.check_cluster(nodes.cluster_id).await?;
 
     let previous = previous_backup(nodes, storage).await?;
@@ -98,7 +94,7 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         hold,
         previous_id: previous.as_ref().map(|manifest| manifest.id),
         earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
-        next_file: Cell::new(has_names.then_some(0)),
+        next_file: Cell::new(0),
         is_cluster_busy: Cell::new(false),
         bytes_written: Cell::new(0),
     };
@@ -118,11 +114,12 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
 }
 
 /// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
-/// another key, because all files of a location share one.
+/// another key, because all files of a location share one. Also fails if this build cannot read its cluster version,
+/// because the location could then be neither listed nor pruned.
 async fn previous_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<Option<Manifest>> {
     let Some(id) = storage.ids().await?.pop() else { return Ok(None) };
     match storage.manifest(id).await {
-        Err(error) if error.is::<KeyMismatch>() => Err(error),
+        Err(error) if error.is::<KeyMismatch>() || error.is::<UnsupportedVersion>() => Err(error),
         manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster_id)),
     }
 }
@@ -176,7 +173,7 @@ impl BackupJob<'_> {
             next_id: response.next_id,
             catalog,
             files,
-            cluster_version: Some(self.nodes.cluster_version().await?).filter(|version| *version > 1),
+            cluster_version: self.nodes.cluster_version().await?,
             scheduled: self.trigger == Trigger::Schedule,
         };
 
@@ -211,12 +208,11 @@ impl BackupJob<'_> {
     }
 
     async fn store_file(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
-        let mut entry = FileEntry::of(start, &file, None);
-        if let Some(name) = self.earlier_files.get(&entry.sha256) {
-            entry.name = name.clone();
-        } else if let Some(number) = self.next_file.get() {
-            self.next_file.set(Some(number + 1));
-            entry.name = Some(format::file_path(self.hold.ts, number));
+        let number = self.next_file.get();
+        let mut entry = FileEntry::of(start, &file, format::file_path(self.hold.ts, number));
+        match self.earlier_files.get(&entry.sha256) {
+            Some(name) => entry.name.clone_from(name),
+            None => self.next_file.set(number + 1),
         }
 
         let written = self.storage.put_file(&entry, file.content).await?;

@@ -11,7 +11,6 @@ use futures::{
 use platform::{channels::reason, clock::on_thread};
 use proto::{
     KeyRange,
-    version::Feature,
     wire::{
         Done, RestoreDatabaseRequest,
         restore_database_request::{Names, Step},
@@ -56,15 +55,9 @@ async fn send_ranges(
     Ok(())
 }
 
-/// `cluster_version` is that of the backup. A database of PostgreSQL 15's dialect is converted after it has appeared.
-fn restore_error(status: Status, new_name: &str, cluster_version: u32) -> anyhow::Error {
+fn restore_error(status: Status, new_name: &str) -> anyhow::Error {
     match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument => anyhow!("{}", status.message()),
-        _ if cluster_version < Feature::Postgres18.since() => anyhow!(
-            "the restore was interrupted: {}\nIf the database \"{new_name}\" exists, drop it, because its definitions and \
-             indexes may not be converted yet. Then run the command again.",
-            reason(&status)
-        ),
         _ => anyhow!(
             "the restore was interrupted: {}\nIf the database \"{new_name}\" exists, it is complete. Otherwise run the \
              command again.",
@@ -88,16 +81,11 @@ pub async fn restore_database(
     });
     let (mut requests, mut responses) = opening.await?;
 
-    let names = Names {
-        database: database.to_owned(),
-        new_name: new_name.to_owned(),
-        cluster_version: point.cluster_version(),
-    };
+    let names = Names { database: database.to_owned(), new_name: new_name.to_owned() };
     send(&mut requests, Step::Names(names)).await;
 
     loop {
-        let response =
-            responses.message().await.map_err(|status| restore_error(status, new_name, point.cluster_version()))?;
+        let response = responses.message().await.map_err(|status| restore_error(status, new_name))?;
         let step = response.and_then(|response| response.step);
         match step.context("the node has ended the restore without an outcome")? {
             ResponseStep::Wanted(request) => {

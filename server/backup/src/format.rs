@@ -3,7 +3,6 @@
 //! ```text
 //!   manifests/ID.json            { "sha256": of the compact JSON of "manifest", "manifest": Manifest }
 //!   files/ID-N.zst               one Zstandard frame with one sorted run (kv/src/sorted_run.rs); backup ID wrote it
-//!   files/SHA256.zst             the same below cluster version 3, named by its checksum
 //!   log/SINCE-UNTIL.json         a SegmentManifest of the change log, framed like a Manifest
 //!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
 //!   schedule.json                a LocationReservation, framed like a Manifest
@@ -12,6 +11,7 @@
 //! Timestamps in names have 20 digits. With a key, each of these files is encrypted as a whole (`encryption.rs`).
 
 use std::{
+    fmt,
     io::Read,
     time::{Duration, UNIX_EPOCH},
 };
@@ -22,6 +22,7 @@ use kv::SortedRun;
 use prost::Message;
 use proto::{
     Timestamp,
+    version::{LATEST, OLDEST},
     wire::{BackupFile, LoggedChange},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -64,10 +65,8 @@ pub struct Manifest {
     pub catalog: FileEntry,
     /// The files with table rows and index entries, in key order.
     pub files: Vec<FileEntry>,
-    /// The cluster version at the time of the backup, which says what storage formats the files may use. It is omitted
-    /// for version 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_version: Option<u32>,
+    /// The cluster version at the time of the backup, which says what storage formats the files may use.
+    pub cluster_version: u32,
     /// Whether a schedule has taken the backup, and so deletes it after its retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scheduled: bool,
@@ -109,10 +108,9 @@ pub struct FileEntry {
     /// The SHA-256 of the compressed file.
     #[serde(with = "hex_text")]
     pub sha256: Vec<u8>,
-    /// The file's path, unless it is named by its checksum. Unlike a checksum, such a name tells nothing about an
-    /// encrypted file, and is not used again after the file's deletion.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
+    /// The file's path, relative to the backup location. It tells nothing about the content of an encrypted file, and is
+    /// not used again after the file's deletion.
+    pub name: String,
 }
 
 mod hex_text {
@@ -148,17 +146,55 @@ pub(crate) fn encode(manifest: &impl Serialize) -> anyhow::Result<Vec<u8>> {
     Ok(serde_json::to_vec_pretty(&ChecksummedManifest { sha256: checksum(manifest)?, manifest })?)
 }
 
-/// Decodes a manifest file. Fails on an unknown format or a wrong checksum.
+/// The error for a backup of a cluster version that this build does not support.
+#[derive(Debug)]
+pub(crate) struct UnsupportedVersion(u64);
+
+impl fmt::Display for UnsupportedVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the backup has cluster version {}, and this build reads versions {OLDEST} to {LATEST}", self.0)?;
+        if self.0 < u64::from(OLDEST) {
+            f.write_str(
+                ". Restore it with the old binary, dump each database with pg_dump, and load the dumps into a new \
+                 cluster. Keep new backups in another place",
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for UnsupportedVersion {}
+
+/// Decodes the manifest of a backup or of a segment. Fails on an unknown format or a wrong checksum, and with
+/// [`UnsupportedVersion`].
 pub(crate) fn decode<M: Serialize + DeserializeOwned>(bytes: &[u8]) -> anyhow::Result<M> {
+    let sealed = parse(bytes)?;
+
+    // Another version may have other fields, so check it first: such a manifest must not be reported as damaged. The
+    // manifests of version 1 name no version.
+    let version = sealed.manifest["cluster_version"].as_u64().unwrap_or(1);
+    if !(u64::from(OLDEST)..=u64::from(LATEST)).contains(&version) {
+        return Err(UnsupportedVersion(version).into());
+    }
+
+    verify(sealed)
+}
+
+/// Decodes a location's reservation, which has no data and so no cluster version. Fails on an unknown format or a
+/// wrong checksum.
+pub(crate) fn decode_reservation(bytes: &[u8]) -> anyhow::Result<LocationReservation> {
+    verify(parse(bytes)?)
+}
+
+fn parse(bytes: &[u8]) -> anyhow::Result<ChecksummedManifest<serde_json::Value>> {
     let sealed: ChecksummedManifest<serde_json::Value> =
         serde_json::from_slice(bytes).context("the manifest is damaged")?;
     let format = &sealed.manifest["format"];
     ensure!(*format == FORMAT, "the manifest has format {format}, and this build reads format {FORMAT}");
-    let (version, latest) = (sealed.manifest["cluster_version"].as_u64().unwrap_or(1), proto::version::LATEST);
-    ensure!(
-        version <= u64::from(latest),
-        "the backup has cluster version {version}, and this build reads up to {latest}"
-    );
+    Ok(sealed)
+}
+
+fn verify<M: Serialize + DeserializeOwned>(sealed: ChecksummedManifest<serde_json::Value>) -> anyhow::Result<M> {
     let manifest: M = serde_json::from_value(sealed.manifest).context("the manifest is damaged")?;
     ensure!(checksum(&manifest)? == sealed.sha256, "the manifest is damaged: its checksum is wrong");
     Ok(manifest)
@@ -212,15 +248,10 @@ pub fn rounded_up(ts: Timestamp) -> Timestamp {
 
 impl FileEntry {
     /// Creates the entry for a file whose range starts at `start`. `name` is [`FileEntry::name`].
-    pub fn of(start: &[u8], file: &BackupFile, name: Option<String>) -> FileEntry {
+    pub fn of(start: &[u8], file: &BackupFile, name: String) -> FileEntry {
         let bytes = file.content.len() as u64;
         let sha256 = Sha256::digest(&file.content).to_vec();
         FileEntry { start: start.to_vec(), rows: file.rows, run_bytes: file.run_bytes, bytes, sha256, name }
-    }
-
-    /// The file's path, relative to the backup location.
-    pub fn path(&self) -> String {
-        self.name.clone().unwrap_or_else(|| format!("{FILES}/{}.zst", hex::encode(&self.sha256)))
     }
 
     /// Returns whether `content` has this entry's checksum.
@@ -278,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_newer_formats_are_noticed() {
+    fn damage_and_other_formats_are_noticed() {
         let mut rows = kv::SortedRunBuilder::default();
         rows.push(b"key", b"value");
         let run = rows.sort().unwrap();
@@ -286,9 +317,9 @@ mod tests {
         assert_eq!(unpack(&file.content).unwrap(), run);
         assert!(unpack(&file.content[..file.content.len() - 1]).is_err());
 
-        let entry = FileEntry::of(b"k", &file, Some(file_path(7, 0)));
+        let entry = FileEntry::of(b"k", &file, file_path(7, 0));
         let manifest = Manifest {
-            cluster_version: Some(2),
+            cluster_version: LATEST,
             format: FORMAT,
             id: 7,
             cluster: u64::MAX,
@@ -302,5 +333,11 @@ mod tests {
         let refusal = |from, to| decode::<Manifest>(text.replace(from, to).as_bytes()).unwrap_err().to_string();
         assert!(refusal("\"next_id\": 9", "\"next_id\": 8").contains("checksum"));
         assert!(refusal("\"format\": 1", "\"format\": 2").contains("format 2"));
+
+        for (cluster_version, advice) in [(OLDEST - 1, "pg_dump"), (LATEST + 1, "this build reads")] {
+            let bytes = encode(&Manifest { cluster_version, ..manifest.clone() }).unwrap();
+            let error = decode::<Manifest>(&bytes).unwrap_err();
+            assert!(error.is::<UnsupportedVersion>() && error.to_string().contains(advice), "{error}");
+        }
     }
 }

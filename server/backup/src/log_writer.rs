@@ -51,8 +51,8 @@ impl OpenSegment<'_> {
         let count = self.buffered_changes;
         let file = on_thread(move || format::compress(&buffer, count)).await?;
         let name = format::changes_path(self.since, self.term, self.files.len());
-        let entry = FileEntry::of(&[], &file, Some(name));
-        self.storage.put(&entry.path(), file.content).await?;
+        let entry = FileEntry::of(&[], &file, name);
+        self.storage.put(&entry.name, file.content).await?;
 
         self.files.push(entry);
         self.buffer = Vec::new();

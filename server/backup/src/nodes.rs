@@ -89,7 +89,7 @@ impl Nodes {
         let request = proto::wire::ClusterStatusRequest {};
         let status =
             self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
-        Ok(proto::wire::ClusterVersion::or_first(status.version).active)
+        Ok(status.version.unwrap_or_default().active)
     }
 
     /// Returns a Backup client for every node. The node that the user named as the endpoint may appear twice.

@@ -25,13 +25,8 @@ const BORDERS_AT_ONCE: usize = 64;
 /// Restores `point` into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
 pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<bool> {
     let ts = point.plan().ts.0;
-    let cluster_version = point.cluster_version();
     let request = async |run: SortedRun| {
-        anyhow::Ok(RestoreRequest {
-            ts,
-            cluster_version,
-            content: on_thread(move || format::pack(&run)).await?.content,
-        })
+        anyhow::Ok(RestoreRequest { ts, content: on_thread(move || format::pack(&run)).await?.content })
     };
     let catalog = request(point.catalog().clone()).await?;
 

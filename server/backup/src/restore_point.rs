@@ -120,7 +120,7 @@ impl RestorePlan {
         mut sink: impl FnMut(LoggedChange) -> anyhow::Result<()>,
     ) -> anyhow::Result<ClusterRequirements> {
         let Manifest { id, cluster, next_id, cluster_version, .. } = self.manifest;
-        let mut requirements = ClusterRequirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
+        let mut requirements = ClusterRequirements { next_id, cluster_version };
 
         let mut faults = Vec::new();
         let mut log_files = Vec::new();
@@ -170,16 +170,16 @@ impl RestorePlan {
 /// Reads a file of a backup, and checks its checksum, its order and its number of rows.
 async fn read_rows(storage: &Storage, entry: &FileEntry) -> anyhow::Result<SortedRun> {
     let content = storage.read_file(entry).await?;
-    let run = on_thread(move || format::unpack(&content)).await.with_context(|| entry.path())?;
-    ensure!(run.rows().count() as u64 == entry.rows, "{} has not the rows that the manifest says", entry.path());
+    let run = on_thread(move || format::unpack(&content)).await.with_context(|| entry.name.clone())?;
+    ensure!(run.rows().count() as u64 == entry.rows, "{} has not the rows that the manifest says", entry.name);
     Ok(run)
 }
 
 /// Reads a file of the change log, and checks its checksum and its number of changes.
 async fn read_changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<LoggedChange>> {
     let content = storage.read_file(entry).await?;
-    let all = on_thread(move || format::unpack_changes(&content)).await.with_context(|| entry.path())?;
-    ensure!(all.len() as u64 == entry.rows, "{} has not the changes that the manifest says", entry.path());
+    let all = on_thread(move || format::unpack_changes(&content)).await.with_context(|| entry.name.clone())?;
+    ensure!(all.len() as u64 == entry.rows, "{} has not the changes that the manifest says", entry.name);
     Ok(all)
 }
 

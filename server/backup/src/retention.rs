@@ -30,7 +30,7 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
 
     let mut used_paths = BTreeSet::new();
     for id in retained {
-        used_paths.extend(storage.manifest(id).await?.all_files().map(|file| file.path()));
+        used_paths.extend(storage.manifest(id).await?.all_files().map(|file| file.name.clone()));
     }
 
     // Manifests go before their files, so that whatever is listed can be restored.

@@ -80,7 +80,7 @@ impl Storage {
     /// Fails if a schedule of another cluster than `cluster`, or with another key, has reserved the location.
     pub(crate) async fn check_cluster(&self, cluster: u64) -> anyhow::Result<()> {
         if self.file_size(RESERVATION).await?.is_some() {
-            let reservation: LocationReservation = self.get_json(RESERVATION).await?;
+            let reservation = format::decode_reservation(&self.get(RESERVATION).await?).context(RESERVATION)?;
             ensure!(reservation.cluster == cluster, "{self} belongs to another cluster's schedule: use a new place");
         }
         Ok(())
@@ -168,21 +168,21 @@ impl Storage {
 
     /// A file's content, with its checksum verified.
     pub(crate) async fn read_file(&self, entry: &FileEntry) -> anyhow::Result<Bytes> {
-        let content = self.get(&entry.path()).await?;
-        ensure!(entry.matches(&content), "{} is damaged: its checksum is wrong", entry.path());
+        let content = self.get(&entry.name).await?;
+        ensure!(entry.matches(&content), "{} is damaged: its checksum is wrong", entry.name);
         Ok(content)
     }
 
     /// Stores a file of a backup unless the storage has it already. Returns the bytes written.
     pub(crate) async fn put_file(&self, entry: &FileEntry, content: Bytes) -> anyhow::Result<u64> {
-        let path = entry.path();
+        let path = &entry.name;
         let stored_bytes = entry.bytes + if self.is_encrypted() { encryption::OVERHEAD_BYTES } else { 0 };
         let is_there = match self.directory {
             // Verify a local file's checksum: nothing else protects it, and reading it costs no network traffic.
             Some(_) => self.read_file(entry).await.is_ok(),
-            None => self.file_size(&path).await.is_ok_and(|size| size == Some(stored_bytes)),
+            None => self.file_size(path).await.is_ok_and(|size| size == Some(stored_bytes)),
         };
-        if is_there { self.sync(&path).await.map(|()| 0) } else { self.put(&path, content).await.map(|()| entry.bytes) }
+        if is_there { self.sync(path).await.map(|()| 0) } else { self.put(path, content).await.map(|()| entry.bytes) }
     }
 
     pub(crate) async fn put_manifest(&self, manifest: &Manifest) -> anyhow::Result<()> {

@@ -87,13 +87,13 @@ impl Backup for Services {
         Ok(Response::new(BeginRestoreResponse { finished }))
     }
     async fn restore_rows(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
-        let RestoreRequest { ts, content, .. } = request.into_inner();
+        let RestoreRequest { ts, content } = request.into_inner();
         done_response(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpack_run(content).await?).await)
     }
     async fn restore_catalog(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
-        let RestoreRequest { ts, content, cluster_version } = request.into_inner();
+        let RestoreRequest { ts, content } = request.into_inner();
         let catalog = unpack_run(content).await?;
-        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), cluster_version, &catalog).await;
+        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &catalog).await;
         done_response(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
     }
 

@@ -108,7 +108,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use proto::wire::{KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, RequestHeader};
+    use proto::wire::{KvRequest, KvResponse, RequestHeader};
     use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::{Request, transport::Channel};
@@ -138,14 +138,6 @@ mod tests {
     #[tonic::async_trait]
     impl Kv for ReportingService {
         type CallStream = ResponseStream<KvResponse>;
-        type BatchCallStream = ResponseStream<KvResponseBatch>;
-
-        async fn batch_call(
-            &self,
-            _: Request<Streaming<KvRequestBatch>>,
-        ) -> Result<Response<Self::BatchCallStream>, Status> {
-            Err(Status::unimplemented("single calls only"))
-        }
 
         async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Result<Response<Self::CallStream>, Status> {
             self.0.send("opened").unwrap();

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use node::{CallError, NodeRpc, NodeVersion};
+use node::{CallError, NodeRpc};
 use platform::{
     MESSAGE_BYTES_MAX,
     channels::Channels,
@@ -19,7 +19,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use super::{
     call_streams::CallStreams,
-    frames::{self, FrameKind, calls::FrameCalls},
+    frames::{FrameKind, calls::FrameCalls},
     status::call_error,
 };
 
@@ -50,7 +50,6 @@ fn is_short(request: &KvRequest) -> bool {
 /// Makes a node's kv and PD calls to other nodes, using the connections of [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
-    version: Arc<NodeVersion>,
     short_calls: FrameCalls,
     /// Separate connections for large kv calls, so that they do not delay urgent calls such as timestamp and lease
     /// requests.
@@ -61,12 +60,12 @@ pub struct GrpcRpc {
 }
 
 impl GrpcRpc {
-    /// Creates the client. Streams are opened on first use. All calls use gRPC until `version` allows frames.
-    pub fn new(channels: Arc<Channels>, tasks: Tasks, version: Arc<NodeVersion>) -> Self {
+    /// Creates the client. Streams are opened on first use.
+    pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         let short_calls = FrameCalls::new(channels.clone(), tasks);
         let bulk_channels = channels.separate();
         let (bulk_kv, pd, heartbeats) = Default::default();
-        GrpcRpc { channels, version, short_calls, bulk_channels, bulk_kv, pd, heartbeats }
+        GrpcRpc { channels, short_calls, bulk_channels, bulk_kv, pd, heartbeats }
     }
 
     fn pd_client(&self, address: &str) -> Result<PdClient<Channel>, Status> {
@@ -126,7 +125,7 @@ impl NodeRpc for GrpcRpc {
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {
         let limit = call_timeout(&request.header);
-        if matches!(request.body, Some(pd_request::Body::Timestamp(_))) && frames::is_enabled(&self.version) {
+        if matches!(request.body, Some(pd_request::Body::Timestamp(_))) {
             return self.short_calls.call(address, FrameKind::Pd, &request, limit).await;
         }
         let open = |sent| async move { self.pd_client(address)?.call(sent).await };
@@ -140,7 +139,7 @@ impl NodeRpc for GrpcRpc {
     async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
         platform::telemetry::inject(&mut request);
         let limit = call_timeout(&request.header);
-        if is_short(&request) && frames::is_enabled(&self.version) {
+        if is_short(&request) {
             return self.short_calls.call(address, FrameKind::Kv, &request, limit).await;
         }
         let open = |sent| async move { self.kv_client(address)?.call(sent).await };
@@ -161,14 +160,14 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let header = Some(RequestHeader { deadline_ms: 10, ..Default::default() });
-        let rpc = GrpcRpc::new(Arc::default(), Tasks::default(), NodeVersion::in_memory());
+        let rpc = GrpcRpc::new(Arc::default(), Tasks::default());
         let answer = rpc.pd(&address, PdRequest { header, body: None }).await;
         assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
     }
 
     #[tokio::test]
     async fn an_address_that_is_none_is_unreachable() {
-        let rpc = GrpcRpc::new(Arc::default(), Tasks::default(), NodeVersion::in_memory());
+        let rpc = GrpcRpc::new(Arc::default(), Tasks::default());
         let answer = rpc.probe("no address", ProbeRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
         let answer = rpc.kv("no address", KvRequest::default()).await;

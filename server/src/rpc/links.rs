@@ -11,7 +11,7 @@ use platform::{
     tls::Tls,
 };
 use proto::wire::{PingRequest, PingResponse};
-use tonic::{Code, Request, Response};
+use tonic::{Request, Response};
 
 use super::{
     client::with_timeout,
@@ -44,12 +44,8 @@ impl LinkDriver for GrpcLinks {
         let channel =
             self.ping_channels.to(&address.into()).map_err(|error| CallError::Unreachable(error.to_string()))?;
         let call = async {
-            match LinksClient::new(channel).ping(PingRequest { padding: PADDING, ..request }).await {
-                Ok(response) => Ok(response.into_inner()),
-                // The peer runs release 0.1.0. Its link works, but it is no relay.
-                Err(status) if status.code() == Code::Unimplemented => Ok(PingResponse::default()),
-                Err(status) => Err(call_error(address, &status)),
-            }
+            let response = LinksClient::new(channel).ping(PingRequest { padding: PADDING, ..request }).await;
+            response.map(Response::into_inner).map_err(|status| call_error(address, &status))
         };
         with_timeout(address, PING_TIMEOUT, call).await
     }

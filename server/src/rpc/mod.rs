@@ -16,7 +16,6 @@
 //! returns either a response or an error that says whether the request may have been sent.
 
 mod backup;
-mod batch_calls;
 mod call_streams;
 pub mod client;
 mod frames;

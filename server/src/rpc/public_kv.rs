@@ -15,13 +15,10 @@ use platform::{
     stubs::public_kv_server::PublicKv,
     tls::certificate::{CertificateRole, Subject},
 };
-use proto::{
-    version::Feature,
-    wire::{
-        self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
-        ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest,
-        ReadResponse, WriteRequest, WriteResponse,
-    },
+use proto::wire::{
+    self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
+    ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
+    WriteRequest, WriteResponse,
 };
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
@@ -47,9 +44,7 @@ impl Services {
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
         let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        // Admins have all privileges. So does every other caller while the cluster version is too old for grants on KV
-        // namespaces, because no grants can exist yet.
-        if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
+        if caller.role >= CertificateRole::Admin {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
         Ok(self.gateway()?.namespace_privileges(&caller.name, namespace).unwrap_or_default())
@@ -57,8 +52,6 @@ impl Services {
 
     /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace.
     fn authorize<T>(&self, request: &Request<T>, namespace: &str, needed: &[Privilege]) -> Result<(), Status> {
-        // Fail if the node has not joined its cluster yet, because the privileges depend on the cluster version.
-        self.public_kv()?;
         let held_privileges = self.privileges(request, namespace)?;
         for (privilege, is_held, name) in
             [(Select, held_privileges.select, "SELECT"), (Update, held_privileges.update, "UPDATE")]

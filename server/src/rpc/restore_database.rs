@@ -71,15 +71,11 @@ impl RecordSource for RemoteBackup {
 }
 
 async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
-    let RequestStep::Names(Names { database, new_name, cluster_version }) =
-        backup.receive().await.map_err(sql_status)?
-    else {
+    let RequestStep::Names(Names { database, new_name }) = backup.receive().await.map_err(sql_status)? else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
     tracing::info!(database, new_name, "the restore of a database begins");
-    let created_roles =
-        sql_node.restore_database(Box::new(backup), database, new_name.clone()).await.map_err(sql_status)?;
-    ddl::upgrade::convert_restored(sql_node.gateway(), cluster_version, Some(&new_name)).await.map_err(sql_status)?;
+    let created_roles = sql_node.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
     Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
 }
 

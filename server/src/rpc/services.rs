@@ -26,11 +26,11 @@ use proto::{
         CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, DescribeKeysRequest,
         DescribeKeysResponse, DiagnoseRequest, DiagnoseResponse, Done, FinalizeUpgradeRequest, FindRegionRequest,
         FindRegionResponse, FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest,
-        HeartbeatResponse, KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse,
-        PdRequest, PdResponse, PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed,
-        RegionError, ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest,
-        SchedulersResponse, SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest,
-        StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
+        HeartbeatResponse, KvRequest, KvResponse, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse,
+        PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RegionError, ResetLoginRulesRequest,
+        ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest, SchedulersResponse, SetPasswordRequest,
+        SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse, VerifyRegionRequest,
+        VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
 use sql_port::SqlListener;
@@ -38,7 +38,6 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 use tracing::Instrument;
 
 use super::{
-    batch_calls::answer_batches,
     call_streams::{ResponseStream, answers},
     frames::{Frame, FrameKind, serve::ResponseFuture},
     key_text, snapshots,
@@ -99,7 +98,6 @@ pub(super) fn handle_frame(node: &Arc<Node>, frame: Frame) -> io::Result<Option<
 #[async_trait]
 impl Kv for Services {
     type CallStream = ResponseStream<KvResponse>;
-    type BatchCallStream = ResponseStream<KvResponseBatch>;
 
     async fn call(&self, requests: Request<Streaming<KvRequest>>) -> RpcResult<Self::CallStream> {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
@@ -117,14 +115,6 @@ impl Kv for Services {
                 response.unwrap_or_else(|_| KvResponse { region_error: Some(stopped()), ..KvResponse::default() })
             })
         }))
-    }
-
-    async fn batch_call(&self, batches: Request<Streaming<KvRequestBatch>>) -> RpcResult<Self::BatchCallStream> {
-        let node = self.node.clone();
-        Ok(Response::new(answer_batches(&self.tasks, batches.into_inner(), move |request| {
-            let node = node.clone();
-            async move { serve_kv(&node, request).await }
-        })))
     }
 }
 
@@ -144,16 +134,6 @@ impl Pd for Services {
 
 #[async_trait]
 impl Raft for Services {
-    async fn stream(&self, frames: Request<Streaming<RaftFrame>>) -> RpcResult<RaftStreamClosed> {
-        let mut frames = frames.into_inner();
-        while let Some(frame) = frames.message().await? {
-            if let Err(reason) = self.node.raft(frame) {
-                return Ok(Response::new(RaftStreamClosed { reason }));
-            }
-        }
-        Ok(Response::new(RaftStreamClosed { reason: "the sender ended it".into() }))
-    }
-
     async fn verify(&self, request: Request<VerifyRequest>) -> RpcResult<VerifyResponse> {
         Ok(Response::new(self.node.verify(request.into_inner()).await))
     }
@@ -274,12 +254,6 @@ impl Admin for Services {
         )
     }
     async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> RpcResult<ClusterVersion> {
-        let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
-        let gateway = self.gateway()?;
-        let postgres18 = proto::version::Feature::Postgres18;
-        if pg::dialect::is_postgres15() && server.settings.build.max_version >= postgres18.since() {
-            ddl::upgrade::prepare_for_postgres18(gateway).await.map_err(sql_status)?;
-        }
         Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(pd_error_status)?))
     }
     async fn diagnose(&self, _: Request<DiagnoseRequest>) -> RpcResult<DiagnoseResponse> {

@@ -124,7 +124,7 @@ mod tests {
 
     use proto::{
         Cf, Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId,
-        wire::{RaftFrame, RaftMessage, RaftStreamClosed, SnapshotReceived, VerifyRequest, VerifyResponse},
+        wire::{RaftMessage, SnapshotReceived, VerifyRequest, VerifyResponse},
     };
     use raftstore::{
         Event, SnapshotDriver, StoreConfig, StoreCore, StoreHandle, Transport, bootstrap,
@@ -146,9 +146,6 @@ mod tests {
 
     #[tonic::async_trait]
     impl Raft for SnapshotService {
-        async fn stream(&self, _: Request<Streaming<RaftFrame>>) -> Result<Response<RaftStreamClosed>, Status> {
-            Err(Status::unimplemented("snapshots only"))
-        }
         async fn verify(&self, _: Request<VerifyRequest>) -> Result<Response<VerifyResponse>, Status> {
             Err(Status::unimplemented("snapshots only"))
         }

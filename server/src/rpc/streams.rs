@@ -1,5 +1,5 @@
 //! Outgoing Raft traffic. There is one stream to each other node, which carries the messages of all regions in batches
-//! (frames), and reconnects when it breaks. It uses gRPC until the cluster version allows the frame protocol.
+//! (frames), and reconnects when it breaks.
 //!
 //! ```text
 //!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ socket
@@ -16,25 +16,22 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::Context,
     time::Duration,
 };
 
-use futures::task::AtomicWaker;
 use kv::Clock;
-use node::{FrameSender, NodeVersion};
+use node::FrameSender;
 use parking_lot::Mutex;
 use platform::{
-    MESSAGE_BYTES_MAX,
-    channels::{Channels, is_tls_fault, reason},
+    channels::Channels,
     clock::{SystemClock, Tasks},
-    stubs::raft_client::RaftClient,
 };
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
 use raftstore::snapshot::OutgoingSnapshot;
 
 use super::{
-    frames::{self, FrameKind, connection::Connection, put_message, shared_task::SharedTask},
+    frames::{FrameKind, connection::Connection, put_message, shared_task::SharedTask},
     snapshots,
 };
 
@@ -60,15 +57,14 @@ const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 pub struct RaftStreams {
     channels: Arc<Channels>,
     tasks: Tasks,
-    version: Arc<NodeVersion>,
     streams: Mutex<HashMap<String, Arc<PeerStream>>>,
     dropped_messages: AtomicU64,
 }
 
 impl RaftStreams {
     /// Creates an empty set of Raft streams. Streams that are opened later run in `tasks`.
-    pub fn new(channels: Arc<Channels>, tasks: Tasks, version: Arc<NodeVersion>) -> Self {
-        Self { channels, tasks, version, streams: Mutex::default(), dropped_messages: AtomicU64::new(0) }
+    pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
+        Self { channels, tasks, streams: Mutex::default(), dropped_messages: AtomicU64::new(0) }
     }
     /// The number of messages dropped since the start because their queue was full.
     pub fn dropped(&self) -> u64 {
@@ -83,10 +79,8 @@ impl RaftStreams {
         let stream = Arc::new(PeerStream {
             address: address.to_owned(),
             channels: self.channels.clone(),
-            version: self.version.clone(),
             queue: Mutex::default(),
             task: Arc::default(),
-            grpc_waker: AtomicWaker::new(),
         });
         self.tasks.run("raft stream", stream.clone().run());
         streams.insert(address.to_owned(), stream.clone());
@@ -104,7 +98,6 @@ impl FrameSender for RaftStreams {
         }
         queue.push_back(frame);
         drop(queue);
-        stream.grpc_waker.wake();
         stream.task.poll_inline();
     }
 
@@ -118,11 +111,9 @@ impl FrameSender for RaftStreams {
 struct PeerStream {
     address: String,
     channels: Arc<Channels>,
-    version: Arc<NodeVersion>,
     /// If the connection breaks, these batches are sent on its replacement.
     queue: Mutex<VecDeque<RaftFrame>>,
     task: Arc<SharedTask>,
-    grpc_waker: AtomicWaker,
 }
 
 impl PeerStream {
@@ -157,12 +148,6 @@ impl PeerStream {
 
     /// Opens the Raft stream and sends the queued messages until the stream ends. Returns the reason why it ended.
     async fn connect_and_send(self: &Arc<Self>) -> io::Error {
-        if !frames::is_enabled(&self.version) {
-            let end = self.send_over_grpc().await;
-            if !frames::is_enabled(&self.version) {
-                return end;
-            }
-        }
         let mut connection = match self.channels.connect_for_frames(&self.address).await {
             Ok(socket) => Connection::new(socket),
             Err(error) => return error,
@@ -196,29 +181,6 @@ impl PeerStream {
         let mut queue = self.queue.lock();
         if encoded_size(&queue.front()?.messages) <= max_bytes { queue.pop_front() } else { None }
     }
-
-    /// Sends the queued batches on a gRPC stream, until it breaks or the frame protocol is enabled.
-    async fn send_over_grpc(self: &Arc<Self>) -> io::Error {
-        let Ok(channel) = self.channels.open(&self.address, None) else {
-            return io::Error::other("the address is not HOST:PORT");
-        };
-        let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let stream = self.clone();
-        let batches = futures::stream::poll_fn(move |context| stream.poll_grpc_batch(context));
-        match client.stream(batches).await {
-            Ok(closed) => io::Error::other(closed.into_inner().reason),
-            Err(status) if is_tls_fault(&status) => io::Error::new(io::ErrorKind::InvalidData, reason(&status)),
-            Err(status) => io::Error::other(reason(&status)),
-        }
-    }
-
-    fn poll_grpc_batch(&self, context: &mut Context<'_>) -> Poll<Option<RaftFrame>> {
-        self.grpc_waker.register(context.waker());
-        if frames::is_enabled(&self.version) {
-            return Poll::Ready(None);
-        }
-        self.queue.lock().pop_front().map_or(Poll::Pending, |frame| Poll::Ready(Some(frame)))
-    }
 }
 
 fn encoded_size(messages: &[RaftMessage]) -> usize {
@@ -227,34 +189,11 @@ fn encoded_size(messages: &[RaftMessage]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use futures::StreamExt;
-    use platform::stubs::raft_server::{Raft, RaftServer};
     use prost::Message;
-    use proto::wire::{
-        ClusterVersion, RaftStreamClosed, SnapshotChunk, SnapshotReceived, VerifyRequest, VerifyResponse,
-    };
     use tokio::{io::AsyncReadExt, sync::mpsc};
-    use tonic::{Request, Response, Status, Streaming};
 
-    struct Sink(mpsc::UnboundedSender<RaftFrame>);
-
-    #[tonic::async_trait]
-    impl Raft for Sink {
-        async fn stream(&self, frames: Request<Streaming<RaftFrame>>) -> Result<Response<RaftStreamClosed>, Status> {
-            let mut frames = frames.into_inner();
-            while let Some(frame) = frames.next().await {
-                self.0.send(frame?).unwrap();
-            }
-            Ok(Response::new(RaftStreamClosed::default()))
-        }
-        async fn verify(&self, _: Request<VerifyRequest>) -> Result<Response<VerifyResponse>, Status> {
-            Err(Status::unimplemented("frames only"))
-        }
-        async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Result<Response<SnapshotReceived>, Status> {
-            Err(Status::unimplemented("frames only"))
-        }
-    }
+    use super::*;
+    use crate::rpc::frames;
 
     fn frame(bytes: usize) -> RaftFrame {
         let message = RaftMessage { message: vec![7_u8; bytes].into(), ..Default::default() };
@@ -262,21 +201,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_arrive_in_order_over_an_upgrade_and_reconnects() {
+    async fn messages_arrive_in_order_over_reconnects() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (sink, mut received) = mpsc::unbounded_channel::<RaftFrame>();
         let tasks = Tasks::default();
-        let version = NodeVersion::in_memory();
-        let streams = RaftStreams::new(Arc::default(), tasks.clone(), version.clone());
-        streams.send(&address, frame(1));
-        let first = listener.accept().await.map(|(socket, _)| socket);
-        let server = tonic::transport::Server::builder().add_service(RaftServer::new(Sink(sink.clone())));
-        let serving = server.serve_with_incoming(futures::stream::iter([first]).chain(futures::stream::pending()));
-        tasks.run("gRPC", async { serving.await.unwrap() });
-        assert_eq!(received.recv().await, Some(frame(1)));
+        let streams = RaftStreams::new(Arc::default(), tasks.clone());
 
-        version.learn(Some(ClusterVersion::at(proto::version::LATEST))).unwrap();
         streams.send(&address, frame(2));
         drop(listener.accept().await);
         let (mut socket, _) = listener.accept().await.unwrap();

@@ -28,7 +28,7 @@ use platform::{
     clock::SystemClock,
     data_dir::{DataDir, quarantine},
 };
-use proto::{version::Feature, wire::StoreIdentity};
+use proto::wire::StoreIdentity;
 use raftstore::{
     BootError,
     damage::{Damage, DamageSlot, Severity},
@@ -80,10 +80,6 @@ impl Storage {
     /// Opens the engines in a locked data directory. [`Restart::after`] tells whether an error means damage.
     pub fn open(data_dir: Arc<DataDir>, settings: &NodeSettings) -> anyhow::Result<Storage> {
         data_dir.quarantine_if_marked()?;
-        // Until the upgrade is finalized, release 0.1 may have run here. It deletes files without telling the ledger.
-        if data_dir.version()?.is_some_and(|version| !version.targets(Feature::SyncLedger)) {
-            data_dir.reset_sync_ledger()?;
-        }
         let path = data_dir.sync_ledger();
         // Without its ledger a store cannot tell whether it has lost writes, so it must not vote. A single node has no
         // better copy, and goes on.

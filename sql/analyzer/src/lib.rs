@@ -18,7 +18,6 @@ mod ctid_scans;
 pub mod ddl;
 pub mod define;
 pub mod deparse;
-pub mod dialect;
 mod expr;
 mod lookups;
 mod place;

@@ -1,6 +1,5 @@
 //! Binds the SQL stored in descriptors: analyses it, and deparses it so that its names always refer to the same objects,
-//! whatever the search path. This happens at creation, after a rename, and when records of older FlareDB versions are
-//! upgraded. Pure logic, without I/O.
+//! whatever the search path. This happens at creation and after a rename. Pure logic, without I/O.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,7 +10,7 @@ use analyzer::{
     table::AssignedColumn,
 };
 use pg::{
-    Address, ObjectKind, SessionSnapshot,
+    Address, SessionSnapshot,
     binding::{TextKind, parse_partition_key},
     catalog::{Catalog, PG_COLLATION, PG_OPCLASS, Relation},
     partition::KeyPart,
@@ -21,9 +20,8 @@ use pg::{
 use crate::{
     CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
     annotation::{self, AnnotationKind, WHOLE},
-    changes::CatalogChanges,
     error::{SqlError, SqlResult},
-    name::{PUBLIC_SCHEMA, quoted},
+    name::quoted,
 };
 
 /// Where a piece of SQL stands in the definition of a table.
@@ -196,8 +194,8 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// Returns true if this object's SQL can be bound, that is, rewritten so that its names do not depend on the search
-    /// path. False for an extension's objects, whose names are always resolved in the extension's schema.
+    /// Returns true if this object's SQL is stored bound, that is, rewritten so that its names do not depend on the
+    /// search path. False for an extension's objects, whose names are always resolved in the extension's schema.
     pub fn is_bindable(&self) -> bool {
         use pg::ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         if self.kind.has_generated_definition() {
@@ -210,7 +208,7 @@ impl ObjectDescriptor {
     /// Returns the search path for analysing the object's statements. It is empty if their names are bound (already
     /// resolved and qualified).
     pub fn statement_path(&self) -> &[String] {
-        if self.is_bound { &[] } else { &self.path }
+        if self.is_bindable() { &[] } else { &self.path }
     }
 }
 
@@ -347,84 +345,6 @@ impl CatalogSnapshot {
     pub fn rebound_object(&self, object: &ObjectDescriptor, new: &CatalogSnapshot) -> SqlResult<ObjectDescriptor> {
         let stored = analyzer::define::store(&*self.definition_of(object.id)?, &self.shared(), &new.shared())?;
         let remade = Arc::unwrap_or_clone(object.remade(stored.object, stored.statements));
-        Ok(ObjectDescriptor { is_bound: true, version: object.version, ..remade })
-    }
-
-    /// Returns true if some definitions from an older FlareDB version still depend on the search path, so that
-    /// [`Self::upgrade`] has to rewrite them.
-    pub fn has_unbound(&self) -> bool {
-        self.tables().any(|table| table.family.is_unbound)
-            || self.objects().any(|object| !object.is_bound && object.is_bindable())
-    }
-
-    /// Returns the catalog changes that upgrade definitions stored by older FlareDB versions. The names in those
-    /// definitions depend on the search path. Each is rewritten to refer permanently to the object that it resolves to.
-    ///
-    /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
-    pub fn upgrade(&self, now: &SessionSnapshot) -> CatalogChanges {
-        let mut changes = CatalogChanges::default();
-        let mut catalog = self.clone();
-        let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
-        let objects = Vec::from_iter(self.objects().filter(|object| !object.is_bound && object.is_bindable()));
-        if tables.is_empty() && objects.is_empty() {
-            return changes;
-        }
-        crate::user_types::learn(self);
-        tables.iter().for_each(|table| catalog.put(Arc::new(table.without_expressions())));
-        for old in tables {
-            let table_changes =
-                CatalogChanges { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..CatalogChanges::default() };
-            match table_changes.check_conflicts(self) {
-                Ok(()) => {
-                    changes.expected.insert(old.id, old.version);
-                    changes.put.extend(table_changes.put);
-                }
-                Err(error) => tracing::error!(table = old.name, %error, "a stored table cannot be bound"),
-            }
-        }
-        changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
-        for old in objects {
-            match catalog.upgraded_object(old) {
-                Ok(upgraded) => {
-                    catalog = upgraded.applied_to(&catalog);
-                    changes.expected.insert(old.id, old.version);
-                    changes.namesakes.extend(upgraded.namesakes);
-                    changes.put_objects.extend(upgraded.put_objects);
-                }
-                Err(error) => tracing::error!(name = old.name, %error, "a stored object cannot be bound"),
-            }
-        }
-        changes
-    }
-
-    /// Rewrites the expressions of a table from an older FlareDB version, so that their names no longer depend on the
-    /// search path. Names are first looked up in `public` and the table's schema. If that fails, the other schemas are
-    /// added to the search one at a time.
-    fn upgraded_table(&self, old: &TableDescriptor, now: &SessionSnapshot) -> TableDescriptor {
-        let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
-        let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
-        let mut table = TableDescriptor { version: old.version + 1, ..old.clone() };
-        table.family.is_unbound = false;
-        for (kind, text) in table.texts_mut() {
-            let bind = |length| {
-                self.bind(old, (kind, text), &SessionSnapshot { schemas: schemas[..length].to_vec(), ..now.clone() })
-            };
-            match (2..=schemas.len()).map(bind).find_map(Result::ok) {
-                Some(bound) => *text = bound,
-                None => tracing::error!(table = old.name, expression = %text, "a stored expression cannot be bound"),
-            }
-        }
-        table
-    }
-
-    /// Returns the catalog change that upgrades one object from an older FlareDB version, so that the names in its
-    /// definition no longer depend on the search path. Fails if the rewritten definition does not pass validation.
-    fn upgraded_object(&self, old: &ObjectDescriptor) -> SqlResult<CatalogChanges> {
-        let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..self.rebound_object(old, self)? });
-        let namesakes = self.namesakes(&new).chain([old.id]).collect();
-        let changes = CatalogChanges { put_objects: vec![new], namesakes, ..CatalogChanges::default() };
-        changes.check_conflicts(self)?;
-        changes.applied_to(self).definition_of(old.id)?;
-        Ok(changes)
+        Ok(ObjectDescriptor { version: object.version, ..remade })
     }
 }

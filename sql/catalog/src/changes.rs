@@ -7,6 +7,7 @@ use std::{
 };
 
 use pg::ObjectKind;
+use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
@@ -118,123 +119,14 @@ fn concurrent_change_error(description: &str) -> SqlError {
     SqlError::serialization(format!("Another session changed {description} at the same time."))
 }
 
-/// Returns whether a table has a constraint that the previous release would enforce differently.
-fn has_newer_constraint(table: &Table) -> bool {
-    let is_partitioned = table.family.partitioned_by.is_some();
-    table.not_nulls().any(|constraint| constraint.not_valid || constraint.no_inherit)
-        || table.checks.iter().any(|check| !check.enforced)
-        || table.foreign_keys.iter().any(|key| !key.enforced || key.period || (is_partitioned && !key.validated))
-        || table.exclusions().any(|(_, exclusion)| is_partitioned || exclusion.key.is_some())
-}
-
 impl CatalogChanges {
-    /// Returns the version-gated features that these changes use, such as hash-sharded indexes. Each requires a minimum
-    /// cluster version.
-    pub fn gated_features(&self) -> Vec<proto::version::Feature> {
-        use proto::version::Feature;
-        let has_vector_index = |table: &Table| {
-            table.expression_indexes.iter().any(|index| index.entries == crate::descriptor::IndexEntryKind::Vectors)
-        };
-        let is_sharded =
-            |table: &Table| table.hash_shards > 0 || table.indexes.iter().any(|index| index.hash_shards > 0);
-        let has_class_terms = |table: &Table| {
-            table.expression_indexes.iter().any(|index| index.entries == crate::descriptor::IndexEntryKind::ClassTerms)
-        };
-        let is_new_type = |object: &Object| {
-            object.kind == ObjectKind::Type
-                && object.extension.is_some()
-                && matches!(&*object.name, "halfvec" | "ltree")
-        };
-        let is_extended = |object: &Object| {
-            (object.kind.has_generated_definition() && object.is_bindable()) || !object.kind.has_sql_definition()
-        };
-        let annotates_constraint = |object: &Object| {
-            let is_annotation =
-                |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");
-            object.kind == ObjectKind::Type && object.statements.iter().any(is_annotation)
-        };
-        // An older build lacks the column of `flaredb.statements` that the view `pg_stat_statements` selects.
-        let shows_round_trips = |object: &Object| {
-            object.extension.is_some() && object.statements.iter().any(|text| text.contains("sequential_round_trips"))
-        };
-        let has_extension = |name: &str| {
-            self.put_objects.iter().any(|object| object.kind == ObjectKind::Extension && object.name == name)
-        };
-        let roles = self.roles.as_deref();
-        let uses = [
-            (Feature::ExtendedObjects, self.put_objects.iter().any(shows_round_trips)),
-            (Feature::ExtendedObjects, self.put_objects.iter().any(annotates_constraint)),
-            (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
-            (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),
-            (
-                Feature::ExclusionConstraints,
-                self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
-            ),
-            (Feature::SpatialAndSparseTypes, has_extension("cube") || has_extension("postgis")),
-            (Feature::CronJobs, has_extension(pg::extensions::pg_cron::NAME)),
-            (Feature::Postgres18, self.put.iter().any(has_newer_constraint)),
-            (Feature::Postgres18, self.put.iter().any(|table| table.has_virtual_columns())),
-            (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
-            (Feature::RowLevelTtl, self.put.iter().any(|table| table.ttl_expression().is_some())),
-            (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
-            (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
-            (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),
-            (Feature::ExtendedObjects, roles.is_some_and(|roles| roles.iter().any(|role| role.has_md5_password()))),
-            (
-                Feature::LogicalReplication,
-                self.put_objects.iter().any(|candidate| candidate.kind == ObjectKind::Subscription),
-            ),
-            (Feature::Postgres18, roles.is_some_and(Roles::has_membership_options)),
-            (
-                Feature::Postgres18,
-                self.protections.values().flat_map(|change| &change.after).any(|new| new.shares_maintain()),
-            ),
-            (Feature::Collations, self.uses_collations()),
-            (Feature::Postgres18, self.uses_later_collations() || self.has_later_replication_options()),
-            (Feature::ExtendedObjects, self.has_rule_properties()),
-        ];
-        uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
-    }
-
-    /// Returns true if some rule is disabled or has a comment.
-    fn has_rule_properties(&self) -> bool {
-        let state = crate::descriptor::annotation::AnnotationKind::RuleState;
-        self.put.iter().any(|table| table.family.has_annotation(state))
-            || self.put_objects.iter().any(|object| object.kind == ObjectKind::Rule && object.statements.len() > 1)
-    }
-
-    /// Returns true if something has the locale provider `builtin`, or a collation that came with it.
-    fn uses_later_collations(&self) -> bool {
-        use pg::collation::{DatabaseLocale, LocaleProvider, names_later_collation, predefined};
-        let in_object = |object: &Object| match (object.kind, &object.statements[..]) {
-            (ObjectKind::Collation, [create, ..]) => create.contains("(provider = builtin,"),
-            (ObjectKind::Database, [_, locale @ ..]) => {
-                DatabaseLocale::of_stored(locale).provider() == LocaleProvider::Builtin
-            }
-            (_, statements) => statements.iter().any(|text| names_later_collation(text)),
-        };
-        let in_table = |table: &Table| {
-            table.columns.iter().filter_map(|column| table.declared_collation(column)).any(predefined::is_later)
-                || table.expressions().any(names_later_collation)
-        };
-        self.put_objects.iter().any(in_object) || self.put.iter().any(in_table)
-    }
-
-    /// Returns true if a publication sends generated columns, or a subscription has `origin = none`.
-    fn has_later_replication_options(&self) -> bool {
-        self.put_objects.iter().any(|object| {
-            object.publication().is_some_and(|publication| publication.generated_columns)
-                || object.subscription().is_some_and(|subscription| subscription.only_local)
-        })
-    }
-
-    fn uses_collations(&self) -> bool {
-        let has_locale = |object: &Object| match object.kind {
-            ObjectKind::Collation => true,
-            ObjectKind::Database => object.statements.len() > 1,
-            _ => object.statements.iter().any(|text| pg::collation::names_locale(text)),
-        };
-        self.put.iter().any(|table| table.uses_collations()) || self.put_objects.iter().any(has_locale)
+    /// Returns the features of these changes that need a newer cluster version than the oldest supported one.
+    pub fn gated_features(&self) -> Vec<Feature> {
+        let mut features = Vec::new();
+        if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
+            features.push(Feature::UpgradeTest);
+        }
+        features
     }
 
     /// Returns true if there are no changes.

@@ -44,8 +44,6 @@ pub enum View {
     NamespaceGrants,
     /// `flaredb.subscriptions`: the progress and the errors of the database's subscriptions.
     Subscriptions,
-    /// `flaredb.upgrade_check`: the definitions of the database whose meaning changes when the upgrade is finalized.
-    UpgradeCheck,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -68,7 +66,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 12] = [
+    pub const OWN: [(&str, View); 11] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -78,7 +76,6 @@ impl View {
         ("transactions", View::Transactions),
         ("statements", View::Statements),
         ("subscriptions", View::Subscriptions),
-        ("upgrade_check", View::UpgradeCheck),
         ("jobs", View::Jobs),
         ("namespace_grants", View::NamespaceGrants),
     ];
@@ -148,7 +145,6 @@ impl View {
             View::Statements => STATEMENTS,
             View::Subscriptions => SUBSCRIPTIONS,
             View::Jobs => JOBS,
-            View::UpgradeCheck => &[("object", Text), ("change", Text), ("blocks_upgrade", Bool)],
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }

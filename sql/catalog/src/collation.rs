@@ -75,15 +75,6 @@ impl TableDescriptor {
         self.columns.iter().filter_map(|column| object_of(self.declared_collation(column)?))
     }
 
-    /// Returns true if the table has something that FlareDB versions without collations would misread.
-    pub fn uses_collations(&self) -> bool {
-        let is_new = |oid: u32| !matches!(oid, oids::C_COLLATION | oids::POSIX_COLLATION | oids::UCS_BASIC_COLLATION);
-        self.columns
-            .iter()
-            .any(|column| column.collator.is_some() || self.declared_collation(column).is_some_and(is_new))
-            || self.expressions().any(names_locale)
-    }
-
     /// Returns true if a unique key may have a nondeterministic collation. A stored key then lacks its texts, so a
     /// duplicate must be reported while its row is at hand, rather than at the commit.
     pub fn has_opaque_unique_keys(&self) -> bool {

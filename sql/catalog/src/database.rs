@@ -23,8 +23,6 @@ use crate::{
 const SEPARATOR: char = '\0';
 /// The mark of a template database, in [`ObjectDescriptor::others`].
 pub const IS_TEMPLATE: &str = "is_template";
-/// The mark of a database whose advisory locks are its own, in [`ObjectDescriptor::others`].
-pub const OWN_ADVISORY_LOCKS: &str = "own_advisory_locks";
 
 /// A database of the cluster, with the properties that `pg_database` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,20 +35,11 @@ pub struct Database {
     pub is_template: bool,
     /// Whether clients may connect to the database (`pg_database.datallowconn`).
     pub connects: bool,
-    /// The id of the database to which its sessions' advisory locks belong. It is [`FIRST`] for the built-in databases
-    /// and for those that were created below cluster version 3, whose sessions may run on nodes that know no other.
-    pub advisory_namespace: u32,
 }
 
 /// Returns the built-in databases, which every cluster has.
 fn builtin_databases() -> [Database; 3] {
-    let new = |id, name: &str, is_template, connects| Database {
-        id,
-        name: name.to_owned(),
-        is_template,
-        connects,
-        advisory_namespace: FIRST,
-    };
+    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects };
     [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
 }
 
@@ -117,13 +106,11 @@ impl CatalogSnapshot {
 
     /// All databases.
     pub fn databases(&self) -> impl Iterator<Item = Database> {
-        let has = |object: &ObjectDescriptor, mark: &str| object.others.iter().any(|candidate| candidate == mark);
-        let created = self.of_kind(ObjectKind::Database).map(move |object| Database {
+        let created = self.of_kind(ObjectKind::Database).map(|object| Database {
             id: object.id,
             name: object.name.clone(),
-            is_template: has(object, IS_TEMPLATE),
+            is_template: object.others.iter().any(|mark| mark == IS_TEMPLATE),
             connects: true,
-            advisory_namespace: if has(object, OWN_ADVISORY_LOCKS) { object.id } else { FIRST },
         });
         builtin_databases().into_iter().chain(created)
     }

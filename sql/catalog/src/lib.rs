@@ -35,7 +35,6 @@ mod collation;
 pub mod database;
 pub mod dependency;
 pub mod descriptor;
-pub mod dialect;
 pub mod entity;
 pub mod envelope;
 pub mod error;

@@ -32,8 +32,6 @@ pub const DEFAULT_COLLATION: u32 = 100;
 pub const C_COLLATION: u32 = 950;
 /// The oid of the "POSIX" collation.
 pub const POSIX_COLLATION: u32 = 951;
-/// The oid of the "ucs_basic" collation.
-pub const UCS_BASIC_COLLATION: u32 = 12_340;
 /// The oid of the database `postgres`.
 pub const DATABASE: u32 = 5;
 /// The oid of `pg_default`, the tablespace that is reported for all user data.

@@ -191,9 +191,7 @@ impl CatalogSnapshot {
             })
         };
         let is_identity = |column: &ColumnDescriptor| is_full || key.contains(&column.name.as_str());
-        if !pg::dialect::is_postgres15()
-            && table.visible().any(|(_, column)| is_identity(column) && is_unpublished(column))
-        {
+        if table.visible().any(|(_, column)| is_identity(column) && is_unpublished(column)) {
             return mismatch("Replica identity must not contain unpublished generated columns.");
         }
         if is_full || index.is_some() {

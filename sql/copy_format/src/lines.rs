@@ -2,7 +2,7 @@
 //!
 //! The first line determines the line terminator: LF, CRLF or CR. In text format a backslash escapes the next byte,
 //! even a terminator; in CSV, quotes protect their contents. In text format the line `\.` ends the data,
-//! and the rest is ignored. In CSV it does so only under the dialect of PostgreSQL 15.
+//! and the rest is ignored. In CSV that line is data.
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::{SqlError, SqlResult};
@@ -74,7 +74,7 @@ impl Lines {
 
         let line = self.raw_line()?;
         match line {
-            Some(line) if &line[..] == b"\\." && (self.quotes.is_none() || pg::dialect::is_postgres15()) => {
+            Some(line) if &line[..] == b"\\." && self.quotes.is_none() => {
                 self.has_seen_end_marker = true;
                 self.chunk = Bytes::new();
                 self.partial_line = BytesMut::new();

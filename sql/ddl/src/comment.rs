@@ -50,8 +50,7 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
     let catalog = Arc::clone(&pending.catalog);
     let relation = pg::oids::id_of(holder.oid);
     catalog.check_owner(&holder)?;
-    let is_older =
-        |note: &&Object| read_note(&catalog, note).is_some_and(|stored_comment| stored_comment.subject == subject);
+    let is_older = |note: &&Object| read_note(note).is_some_and(|stored_comment| stored_comment.subject == subject);
     let older = match relation {
         Some(relation) => catalog.users_of(relation).find(is_older),
         None => catalog.of_kind(ObjectKind::Note).find(is_older),
@@ -69,7 +68,6 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
         objects: Vec::new(),
         others: numbers.into_iter().chain([text]).collect(),
         rule_of: None,
-        is_bound: false,
         properties: None,
         extension: None,
     }));
@@ -85,7 +83,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
             0 => oids::indexes(table).chain(oids::constraints(table)).all(|(oid, _)| oid != subject.oid),
             id => table.columns.iter().all(|column| column.id != id),
         };
-        let notes = pending.catalog.attached_to(table.id).filter(|note| read_note(before, note).is_some_and(is_gone));
+        let notes = pending.catalog.attached_to(table.id).filter(|note| read_note(note).is_some_and(is_gone));
         dropped.extend(notes.map(|note| note.id));
     }
     dropped.into_iter().for_each(|id| pending.drop_object(id));

@@ -20,7 +20,6 @@
 //! like), `access`, `database` and `replication`. Nothing here knows a session.
 
 pub mod access;
-pub mod cluster_version;
 pub mod command_report;
 pub mod comment;
 pub mod constraint;
@@ -37,7 +36,6 @@ pub mod savepoint;
 mod scan_job;
 pub mod table;
 pub mod type_name;
-pub mod upgrade;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -277,7 +275,6 @@ impl PendingDdl {
     /// Sets an object's owner, ACLs and row security policies. If all have their default values, no record is stored.
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
         protection.columns.retain(|_, acl| !acl.items.is_empty());
-        protection.list_maintain(object.class);
         let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
         self.stage_owner_and_acls(self.catalog.protection_key(object), record);
     }

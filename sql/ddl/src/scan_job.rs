@@ -3,7 +3,6 @@
 use catalog::{Table, error::SqlResult};
 use gateway::{Gateway, thread::yield_now};
 use kv::{Job, JobKind};
-use proto::version::Feature;
 
 /// The number of rows from which a scan is shown. Smaller ones would only crowd the history of jobs.
 const LEAST_ROWS: u64 = 4096;
@@ -26,10 +25,7 @@ impl<'a> ScanJob<'a> {
     pub(crate) async fn advance(&mut self, rows: usize) -> SqlResult<()> {
         let client = self.gateway.client();
         self.unreported_rows += rows as u64;
-        if self.job.is_none()
-            && self.unreported_rows >= LEAST_ROWS
-            && client.pd().known_cluster_version().allows(Feature::SchemaJobs)
-        {
+        if self.job.is_none() && self.unreported_rows >= LEAST_ROWS {
             let total =
                 table::statistics::read(client, self.table.storage_id).await?.map_or(0, |known| known.summary.rows);
             self.job = Some(client.jobs().start(self.kind, self.table.rows().start, total));

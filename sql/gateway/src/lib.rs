@@ -349,7 +349,7 @@ impl Gateway {
     pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.sequence_pools)));
-        let namespace = startup.2.advisory_namespace;
+        let namespace = startup.2.id;
         let advisory = |pid| {
             SessionAdvisoryLocks::new(
                 self.config.clone(),
@@ -489,12 +489,6 @@ impl Gateway {
     ) -> SqlResult<Version> {
         self.check_cluster_version(&changes.gated_features()).await?;
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
-    }
-
-    /// Returns whether the cluster version allows `feature`. Unless it is known to, this asks PD.
-    pub async fn is_feature_active(&self, feature: proto::version::Feature) -> SqlResult<bool> {
-        let pd = &self.config.pd;
-        Ok(pd.known_cluster_version().allows(feature) || pd.cluster_version().await?.allows(feature))
     }
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.

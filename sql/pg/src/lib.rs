@@ -22,7 +22,7 @@
 //!   kernel  statement          what the kernels need to know about users' objects; analysed statements
 //!   catalog                    the catalog's rows and look-ups
 //!   collation                  locales, and the keys that order texts in them
-//!   parse                      the grammar, and the dialect of PostgreSQL 15 during an upgrade
+//!   parse                      the grammar
 //!   node  relations  oids      the nodes of the tree; the list of system relations; object ids
 //!   redaction                  the mark of an error that shows row values
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
@@ -68,7 +68,7 @@ pub use catalog::{
     session_snapshot::{SessionSnapshot, User},
     types,
 };
-pub use compat::version::pg19;
+pub use compat::pg19;
 pub use encoding::Encoding;
 
 pub use functions::current_of::NAME as CURRENT_OF;
@@ -118,17 +118,6 @@ pub use values::{
     embedded_oids, io, keys, spatial_terms, terms,
 };
 pub use values::{exclusion, extents, index_classes, spatial_index};
-
-/// The release of PostgreSQL that this process follows, and what stored definitions use of the differences.
-pub mod dialect {
-    pub use crate::{
-        compat::version::differences::{
-            Difference, Differences, differences_in_query, differences_in_text, differences_of_function_name,
-            of_call as difference_of_call,
-        },
-        parse::dialect::*,
-    };
-}
 
 /// A compile-time check that these types can be shared between threads.
 const _: () = {

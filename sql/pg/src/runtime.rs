@@ -15,7 +15,7 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 use crate::{
     Host, NoHost, SessionSnapshot,
     catalog::{self, Catalog, MemoryCatalog, authority::Authority, session_snapshot::VERSION},
-    compat::version::{pg15, pg19},
+    compat::pg19,
     functions::{
         call_scope::{CallScope, TransitionRows},
         overrides::{self, CallEnvironment},
@@ -347,7 +347,7 @@ impl<'a> Runtime<'a> {
     /// Parses the text form of a value of the type `oid`. In a user's statement, it also checks the domains within it.
     pub fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value = kernel::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)?;
+        let value = kernel::input(oid, text, type_mod, self)?;
         self.check_named_schema(oid, text, &value)?;
         // A stored definition has no `authority`. It must stay readable even if a domain got a constraint later.
         if self.session_snapshot.user.authority.is_some() {
@@ -471,7 +471,7 @@ impl rupg_func::Session for Runtime<'_> {
         self.session_snapshot.pid
     }
     fn version(&self) -> String {
-        if crate::dialect::is_postgres15() { crate::dialect::VERSION_15 } else { VERSION }.to_owned()
+        VERSION.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
         if name == crate::collation::LetterRules::SETTING {

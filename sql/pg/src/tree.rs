@@ -207,27 +207,6 @@ pub fn row_table(relation: &Relation) -> u32 {
     transition.and_then(|reference| *reference.origins.first()?).map_or(relation.oid, |(table, _)| table)
 }
 
-/// Returns whether one of the casts that the analyser has put around an expression is not IMMUTABLE.
-pub fn has_mutable_implicit_cast(expr: &Expr) -> bool {
-    let is_mutable = |oid: u32| function(oid).is_some_and(|function| function.volatility != Volatility::Immutable);
-    match &expr.kind {
-        ExprKind::Func(call) if call.form == FuncForm::ImplicitCast => {
-            is_mutable(call.oid) || call.args.first().is_some_and(has_mutable_implicit_cast)
-        }
-        ExprKind::CoerceViaIo(operand, CastForm::Implicit) => {
-            catalog::type_of(base_type(operand.ty)).is_some_and(|row| is_mutable(row.functions.output))
-                || has_mutable_implicit_cast(operand)
-        }
-        ExprKind::Relabel(operand, CastForm::Implicit) | ExprKind::CoerceToDomain(operand, CastForm::Implicit) => {
-            has_mutable_implicit_cast(operand)
-        }
-        ExprKind::ArrayCoerce { arg, element, form: CastForm::Implicit } => {
-            has_mutable_implicit_cast(element) || has_mutable_implicit_cast(arg)
-        }
-        _ => false,
-    }
-}
-
 /// Builds an unnamed result column.
 pub fn target(expr: Expr) -> Target {
     Target { name: String::new(), expr, origin: None, junk: false }

@@ -1,5 +1,5 @@
-//! Caches values compiled from a table's descriptor, for as long as that descriptor, the user-defined types and the
-//! dialect are unchanged.
+//! Caches values compiled from a table's descriptor, for as long as that descriptor and the user-defined types are
+//! unchanged.
 
 use std::sync::{Arc, Once, Weak};
 
@@ -35,8 +35,6 @@ struct Entry<T> {
     /// The version counter of the user-defined types ([`pg::types::generation`]) from just before `value` was compiled.
     /// The entry is stale once that counter has changed.
     generation: u64,
-    /// The [dialect](pg::dialect) at that time, in which literals were read and constants folded.
-    is_postgres15: bool,
     value: Arc<T>,
 }
 
@@ -70,16 +68,15 @@ impl<T: Send + Sync> DescriptorCache<T> {
     pub fn get(&'static self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
         let address = Arc::as_ptr(table).addr();
         let generation = pg::types::generation();
-        let is_postgres15 = pg::dialect::is_postgres15();
         if let Some(entry) = self.entries.lock().get(&address)
-            && (entry.generation, entry.is_postgres15) == (generation, is_postgres15)
+            && entry.generation == generation
         {
             return Arc::clone(&entry.value);
         }
 
         let value = Arc::new(compile());
         self.registration.call_once(|| CACHES.lock().push(self));
-        let entry = Entry { descriptor: Arc::downgrade(table), generation, is_postgres15, value: Arc::clone(&value) };
+        let entry = Entry { descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) };
         self.entries.lock().push(address, entry);
         value
     }

@@ -2,7 +2,9 @@
 //!
 //! `tests/formats/RELEASE` has the SQL that made the records, the records as hexadecimal text, and the queries that check
 //! them. A release's records never change. For a new release, make a folder with its three SQL files and run this test once
-//! with `FLAREDB_RECORD_FORMATS=RELEASE`.
+//! with `FLAREDB_RECORD_FORMATS=RELEASE`. Until a release is cut, each change of format records its folder again.
+//!
+//! `tests/formats/unsupported` has the records of cluster version 2, which this build must refuse without changing them.
 
 use std::{
     collections::BTreeMap,
@@ -11,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::Context;
 use bytes::Bytes;
 use proto::{Cf, LogIndex, RegionId, Term};
 use protobuf::Message;
@@ -18,9 +21,15 @@ use raftstore::{
     engine::{Engine, WriteBatch, WriteOp, rocks::RocksEngine},
     log::{FileLog, LogBatch, LogEngine, Position, RegionLog},
 };
-use tests::cluster::{Cluster, Node, output, rows};
+use tests::{
+    cluster::{Cluster, Node, READY_LIMIT, modification_times, output, rows},
+    wait,
+};
 
 const FAMILIES: [(&str, Cf); 3] = [("data", Cf::Data), ("lock", Cf::Lock), ("meta", Cf::Meta)];
+
+/// The folder of `tests/formats` whose records are too old for this build.
+const UNSUPPORTED: &str = "unsupported";
 
 /// An upper bound for the region ids of the cluster whose files were saved for this test.
 const MAX_REGION_ID: u64 = 1_000;
@@ -120,6 +129,12 @@ fn load(text: &str, directory: &Path) {
     }
 }
 
+/// Removes a stopped node's sync ledger. A dump opens the engines without it, and the next start would take the files
+/// that they replace for lost writes.
+fn forget_synced_files(data_dir: &Path) {
+    fs::remove_file(data_dir.join("SYNCED")).unwrap();
+}
+
 /// Saves samples of a release's on-disk formats for compatibility tests: a data directory and a backup. The directory
 /// looks as if the node had crashed: the writes of `state.sql` are in the state engine, those of `log.sql` only in the
 /// Raft log.
@@ -131,11 +146,13 @@ async fn record(release: &Path) {
     assert!(cluster.terminate(0).success());
     let state = dump_state(&data_dir);
     let log_ends = log_ends(&data_dir);
+    forget_synced_files(&data_dir);
     cluster.start(0);
     run(&cluster.nodes()[0], &release.join("log.sql")).await;
     assert!(cluster.terminate(0).success());
     let version = format!("file VERSION {}\n", hex::encode(fs::read(data_dir.join("VERSION")).unwrap()));
     fs::write(release.join("data_directory.hex"), version + &state + &dump_log(&data_dir, &log_ends)).unwrap();
+    forget_synced_files(&data_dir);
     cluster.start(0);
     cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
     output(cluster.nodes()[0].command("backup").arg("--to").arg(&place)).unwrap();
@@ -150,6 +167,10 @@ async fn the_data_directories_and_backups_of_all_releases_are_read() {
         record(&releases.join(release)).await;
     }
     for release in fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path()) {
+        if release.ends_with(UNSUPPORTED) {
+            continue;
+        }
+
         let read = |name: &str| fs::read_to_string(release.join(name)).expect(name);
         let mut cluster = Cluster::launch(1);
         let data_dir = cluster.nodes()[0].data_dir().to_owned();
@@ -166,5 +187,55 @@ async fn the_data_directories_and_backups_of_all_releases_are_read() {
         assert_eq!(run(&cluster.nodes()[0], &release.join("check.sql")).await, read("check.out"), "the data directory");
         let missing = "SELECT attmissingval FROM pg_attribute WHERE attname = 'stars' AND atthasmissing";
         assert_eq!(rows(&cluster.nodes()[0].connect().await.expect("a session"), missing).await, "{3}");
+    }
+}
+
+/// Recreates a directory from a file of the records that are too old for this build.
+fn load_unsupported(name: &str, directory: &Path) {
+    let file = tests::source::root().join("tests/formats").join(UNSUPPORTED).join(name);
+    load(&fs::read_to_string(file).expect(name), directory);
+}
+
+#[tokio::test]
+async fn an_older_data_directory_is_refused_untouched() {
+    let mut cluster = Cluster::launch(1);
+    let data_dir = cluster.nodes()[0].data_dir().to_owned();
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    cluster.kill(0);
+
+    // The directories of cluster version 1 have no file VERSION.
+    for (has_version, reason) in [(true, "the cluster is at version 2"), (false, "no file VERSION")] {
+        fs::remove_dir_all(&data_dir).unwrap();
+        load_unsupported("data_directory.hex", &data_dir);
+        if !has_version {
+            fs::remove_file(data_dir.join("VERSION")).unwrap();
+        }
+        let before = modification_times(&data_dir);
+
+        cluster.start(0);
+        let ended = || std::future::ready(cluster.ended(0).context("it runs"));
+        let status = wait::until("the node has ended", READY_LIMIT, ended).await;
+
+        let log = cluster.nodes()[0].log();
+        assert!(!status.success(), "{log}");
+        assert!(log.lines().any(|line| line.contains(reason) && line.contains("pg_dump")), "{log}");
+        assert_eq!(modification_times(&data_dir), before);
+    }
+}
+
+#[test]
+fn an_older_backup_is_refused_untouched() {
+    let cluster = Cluster::launch(1);
+    let node = &cluster.nodes()[0];
+    node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    let place = cluster.dir().join("backup");
+    load_unsupported("backup.hex", &place);
+    let before = modification_times(&place);
+
+    for (verb, flag) in [("restore", "--from"), ("backup", "--to")] {
+        let error = output(node.command(verb).arg(flag).arg(&place)).unwrap_err();
+        let message = format!("{error:#}");
+        assert!(message.contains("cluster version 2") && message.contains("pg_dump"), "{message}");
+        assert_eq!(modification_times(&place), before);
     }
 }

@@ -490,8 +490,7 @@ impl CommitDriver {
         let min_commit_ts =
             if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
         let request = PrewriteRequest {
-            allows_runs: protocol == Protocol::TwoPc
-                && self.job.client.min_run_keys().is_some_and(|min_keys| run.len() >= min_keys),
+            allows_runs: protocol == Protocol::TwoPc && run.len() >= self.job.client.min_run_keys(),
             mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
             start_ts: self.job.start_ts.0,

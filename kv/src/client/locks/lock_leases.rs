@@ -9,7 +9,6 @@ use std::{
 use futures::future::{join, join_all};
 use proto::{
     StoreId, Timestamp,
-    version::Feature,
     wire::{LockLeaseHandover, Mutation, RowLocksAction, RowLocksRequest, StoreTime},
 };
 use raftstore::Instant;
@@ -41,16 +40,9 @@ impl StoreClocks {
 }
 
 impl Client {
-    /// Returns whether all stores of the cluster honour lock leases.
-    pub(crate) fn has_lock_leases(&self) -> bool {
-        self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
-    }
-
     /// Returns whether a commit can rely on leases of `locks`, instead of checking them after its prewrites.
     pub(crate) fn can_lease(&self, locks: &[LockToVerify]) -> bool {
-        (1..=MAX_LEASED_LOCKS).contains(&locks.len())
-            && locks.iter().all(|lock| lock.is_leasable)
-            && self.has_lock_leases()
+        (1..=MAX_LEASED_LOCKS).contains(&locks.len()) && locks.iter().all(|lock| lock.is_leasable)
     }
 
     /// Returns the start of the oldest lease of `locks`, if each has one that is younger than `max_age`.

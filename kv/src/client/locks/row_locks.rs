@@ -505,7 +505,7 @@ impl Txn {
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, retry.snapshot_ts)?);
-        let lease_start = (comes_with_lease(lock.mode) && client.has_lock_leases()).then(|| client.inner.clock.now());
+        let lease_start = comes_with_lease(lock.mode).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
 
         // The lost request may still arrive at any time, so no lease of these rows can be trusted.

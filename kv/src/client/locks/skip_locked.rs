@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use proto::{
     RegionId, Term,
-    version::Feature,
     wire::{LockRowsRequest, kv_request::Body, kv_response},
 };
 
@@ -24,11 +23,7 @@ use crate::{
 impl Txn {
     /// Returns whether a statement may read more rows than it needs, as candidates for [`Txn::lock_first_free`].
     pub fn may_read_lock_candidates(&self) -> bool {
-        self.client().inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
-            && !self.is_serializable()
-            && !self.has_spilled()
-            && !self.is_speculating()
-            && self.substitute.is_none()
+        !self.is_serializable() && !self.has_spilled() && !self.is_speculating() && self.substitute.is_none()
     }
 
     /// Locks at most `limit` rows: the first of `candidates` that are free and exist. `lock` must skip locked rows.

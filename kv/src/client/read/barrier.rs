@@ -28,7 +28,6 @@ use futures::{
 use parking_lot::Mutex;
 use proto::{
     Epoch, KeyRange, LogIndex, RegionId, StoreId, Timestamp,
-    version::Feature,
     wire::{FollowerProgress, ReadBarrierRequest, RegionReadIndex, kv_request::Body, kv_response},
 };
 use raftstore::Target;
@@ -171,7 +170,6 @@ impl ReadBarrier {
         let mut entries = self.entries.lock();
         let routes = match entries.get(&key) {
             Some(entry) if entry.leader_reads_left > 0 => return entry.answer.clone(),
-            _ if !client.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips) => return None,
             // The region's second read, or a renewal: a barrier for this region alone.
             Some(_) => vec![route.clone()],
             // The region's first read: a barrier for all announced regions that have none yet.

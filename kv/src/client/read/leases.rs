@@ -18,7 +18,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
     Epoch, LogIndex, RegionId, keyspace,
-    version::Feature,
     wire::{GetRequest, kv_request::Body, kv_response},
 };
 use raftstore::{Instant, Target};
@@ -91,7 +90,7 @@ impl Client {
         let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
         if let Some(scope) = scope {
             let (is_due, lease) = leases.update(scope, |entry| (entry.claim_request(start), entry.lease));
-            wants_lease = is_due && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips);
+            wants_lease = is_due;
 
             let target = Target { region: scope.0, epoch: scope.1, term: None };
             // The lease must still hold after the read, because the leader may accept a write as soon as it has ended.

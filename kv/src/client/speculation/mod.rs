@@ -29,7 +29,6 @@ use bytes::Bytes;
 use proto::{
     KeyRange, LogIndex, RegionId, Timestamp,
     keyspace::user_table,
-    version::Feature,
     wire::{self, FollowerProgress, RowLockMode, kv_request::Body, kv_response},
 };
 use raftstore::Target;
@@ -130,7 +129,6 @@ impl super::Client {
         let route = self.inner.regions.read().locate(key);
         let store = self.inner.rpc.local_store();
         route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
-            && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
             && self.speculation_history().admits(statement)
     }
 }

@@ -170,7 +170,7 @@ impl StateLedger {
     }
 }
 
-/// Returns the checksums that RocksDB has recorded for its SST files. Files that release 0.1 wrote have none.
+/// Returns the checksums that RocksDB has recorded for its SST files.
 ///
 /// The crate `rocksdb` does not wrap this part of the C API.
 #[allow(unsafe_code)]

@@ -30,7 +30,6 @@ use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
-    version::Feature,
 };
 
 pub use self::{
@@ -130,10 +129,7 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
 
         let [statistics, tables, namespaces] = data_ranges();
-        // Release 0.1.0 refuses to restore statistics.
-        let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
-        let statistics = Vec::from_iter(has_statistics.then_some(statistics));
-        let ranges = [statistics, subtract_ranges(tables, holes), vec![namespaces]].concat();
+        let ranges = [vec![statistics], subtract_ranges(tables, holes), vec![namespaces]].concat();
 
         Ok(BackupPlan {
             hold,

@@ -93,8 +93,7 @@ pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxF
         match read_stage(&txn, backup).await? {
             RestoreStage::Finished => {
                 gateway.publish(store::version(&txn).await?.into()).await?;
-                // The earlier command may have been interrupted while it rebuilt indexes.
-                return ddl::upgrade::repair_restored(gateway, None).await.map(|()| false);
+                return Ok(false);
             }
             RestoreStage::Loading => {}
             RestoreStage::NotBegun if !is_cluster_empty(&txn).await? => {
@@ -151,11 +150,9 @@ pub fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> BoxF
 }
 
 /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
-/// `cluster_version` is that of the backup.
 pub fn finish_restore<'a>(
     gateway: &'a Gateway,
     backup: Timestamp,
-    cluster_version: u32,
     catalog: &'a SortedRun,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
@@ -163,10 +160,7 @@ pub fn finish_restore<'a>(
         let mut version = store::version(&txn).await?;
         match read_stage(&txn, backup).await? {
             RestoreStage::NotBegun => return Err(wrong_state_error("no restore of this backup is under way")),
-            RestoreStage::Finished => {
-                gateway.publish(version.into()).await?;
-                return ddl::upgrade::convert_restored(gateway, cluster_version, None).await;
-            }
+            RestoreStage::Finished => return gateway.publish(version.into()).await,
             RestoreStage::Loading => {}
         }
 
@@ -189,8 +183,6 @@ pub fn finish_restore<'a>(
         set_counter(&txn, RESTORED, backup.0)?;
         txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
 
-        gateway.publish(version.into()).await?;
-        ddl::upgrade::convert_restored(gateway, cluster_version, None).await?;
-        ddl::upgrade::upgrade_definitions(gateway).await
+        gateway.publish(version.into()).await
     })
 }

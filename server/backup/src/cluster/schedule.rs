@@ -24,7 +24,6 @@ use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
     Timestamp,
-    version::Feature,
     wire::{BackupSchedule, BackupScheduleState},
 };
 
@@ -101,11 +100,10 @@ pub async fn backup_status(gateway: &Gateway) -> SqlResult<Option<BackupStatus>>
 }
 
 /// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
-/// restore or below cluster version 3.
+/// restore.
 pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSchedule) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
-        gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         store::check_no_restore(gateway.client()).await
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/LOCK      flock'ed by the process that uses the directory; holds its pid for error messages
-//! DIR/VERSION   the cluster version as text, such as "active=2 target=2 crc32=…"; without the file the version is 1
+//! DIR/VERSION   the cluster version as text, such as "active=5 target=5 crc32=…"; written before the engines' files
 //! DIR/IDENTITY  a copy of the store's identity, with which a successor can join the cluster
 //! DIR/SYNCED    how much of the engines' files was synced (`raftstore::engine::ledger`)
 //! DIR/log/      raft-engine
@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use proto::wire::{Build, ClusterVersion};
 use rustix::fs::{FlockOperation, flock};
 
@@ -40,13 +40,11 @@ impl DataDir {
     /// Creates the data directory if needed, restricts access to its owner, and locks it. If another process holds the
     /// lock, the error gives that process's pid.
     ///
-    /// Fails without changing anything if `build` does not support the directory's cluster version.
+    /// Fails without changing anything if `build` does not support the directory's cluster version. A new directory
+    /// gets the oldest version that `build` supports.
     pub fn open(path: &Path, build: &Build) -> anyhow::Result<DataDir> {
-        let check = || match read_version(path)?.map(|version| build.check(version)) {
-            Some(Err(reason)) => bail!("data directory {}: {reason}", path.display()),
-            _ => Ok(()),
-        };
-        check()?;
+        // This check comes before the first write, so that another release still finds the directory as it left it.
+        supported_version(path, build)?;
 
         fs::create_dir_all(path).with_context(|| format!("data directory {} cannot be made", path.display()))?;
         restrict_to_owner(path)?;
@@ -68,7 +66,7 @@ impl DataDir {
 
         // Check the directory's cluster version again under the lock: the process that held the lock may have raised it
         // meanwhile.
-        check()?;
+        let version = supported_version(path, build)?;
 
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));
@@ -76,12 +74,18 @@ impl DataDir {
 
         let data_dir = DataDir { path: path.to_owned(), _lock: lock };
         let is_intact = fs::read_to_string(path.join(VERSION)).is_ok_and(|text| parse_version(&text).is_some());
-        if let Some(version) = data_dir.version()?.filter(|_| !is_intact) {
-            tracing::error!(path = %path.display(), "the file VERSION is damaged or missing, and is written again");
-            data_dir.sync_version(version)?;
+        match version {
+            Some(_) if is_intact => {}
+            Some(version) => {
+                tracing::error!(path = %path.display(), "the file VERSION is damaged or missing, and is written again");
+                data_dir.sync_version(version)?;
+            }
+            None => data_dir.sync_version(ClusterVersion::at(build.min_version))?,
         }
+
         Ok(data_dir)
     }
+
     /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
@@ -103,9 +107,9 @@ impl DataDir {
     pub fn state(&self) -> PathBuf {
         self.path.join(STATE)
     }
-    /// The cluster version that was last synced; `None` for a new directory.
-    pub fn version(&self) -> anyhow::Result<Option<ClusterVersion>> {
-        read_version(&self.path)
+    /// The cluster version that was last synced.
+    pub fn version(&self) -> anyhow::Result<ClusterVersion> {
+        read_version(&self.path)?.with_context(|| format!("{} is missing", self.path.join(VERSION).display()))
     }
     /// Replaces the cluster version atomically, and returns when the new one is durable.
     pub fn sync_version(&self, version: ClusterVersion) -> anyhow::Result<()> {
@@ -145,7 +149,8 @@ fn version_text(ClusterVersion { active, target }: ClusterVersion) -> String {
     format!("{fields} crc32={:08x}\n", crc32fast::hash(fields.as_bytes()))
 }
 
-/// Returns the version in the text of the file VERSION; `None` if it is damaged. Release 0.1 wrote no checksum.
+/// Returns the version in the text of the file VERSION; `None` if it is damaged. A text without a checksum
+/// counts: it was written by hand, or by an older release, which must be refused as such and not as damage.
 fn parse_version(text: &str) -> Option<ClusterVersion> {
     let field = |name: &str| text.split_whitespace().find_map(|word| word.strip_prefix(name)?.parse().ok());
     let version = ClusterVersion { active: field("active=")?, target: field("target=")? };
@@ -161,9 +166,26 @@ fn read_version(directory: &Path) -> anyhow::Result<Option<ClusterVersion>> {
     }
     let bytes = fs::read(&path).with_context(|| format!("{} cannot be read", path.display()))?;
     let version = parse_version(&String::from_utf8_lossy(&bytes)).or_else(copy);
-    version
-        .map(Some)
-        .with_context(|| format!("{} is damaged: it should read like \"active=2 target=2\"", path.display()))
+    version.map(Some).with_context(|| format!("{} is damaged: it should read \"active=N target=N\"", path.display()))
+}
+
+/// Returns the cluster version of a directory, or `None` if it is new. Fails unless `build` supports it. Only reads.
+fn supported_version(directory: &Path, build: &Build) -> anyhow::Result<Option<ClusterVersion>> {
+    let Some(version) = read_version(directory)? else {
+        let has_store = directory.join(STATE).exists() || directory.join(LOG).exists();
+        ensure!(
+            !has_store,
+            "data directory {} has a store but no file VERSION, so its format is unknown. If an older build wrote it, \
+             start that binary, dump each database with pg_dump, and load the dumps into a new cluster",
+            directory.display()
+        );
+        return Ok(None);
+    };
+
+    if let Err(reason) = build.check(version) {
+        bail!("data directory {}: {reason}", directory.display());
+    }
+    Ok(Some(version))
 }
 
 /// Takes all permissions from group and others: the files below hold rows and password verifiers.
@@ -183,6 +205,8 @@ fn restrict_to_owner(path: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use proto::version::{LATEST, NEXT_FOR_TESTS, OLDEST};
+
     use super::*;
 
     #[test]
@@ -209,27 +233,39 @@ mod tests {
 
     #[test]
     fn a_build_that_does_not_support_the_version_touches_nothing() {
-        let temp = tempfile::tempdir().unwrap();
-        DataDir::open(temp.path(), &Build::current()).unwrap().sync_version(ClusterVersion::at(2)).unwrap();
-        fs::remove_file(temp.path().join("LOCK")).unwrap();
-        for (min_version, max_version, reason) in [(1, 1, "too old"), (3, 4, "too new")] {
-            let refused = DataDir::open(temp.path(), &Build { min_version, max_version, ..Build::current() });
-            assert!(refused.unwrap_err().to_string().contains(reason));
+        let next = Build { min_version: NEXT_FOR_TESTS, max_version: NEXT_FOR_TESTS, ..Build::current() };
+        for (text, build, reason) in [
+            (version_text(ClusterVersion::at(NEXT_FOR_TESTS)), Build::current(), "too old"),
+            (version_text(ClusterVersion::at(LATEST)), next, "one release at a time"),
+            (version_text(ClusterVersion::at(OLDEST - 1)), Build::current(), "pg_dump"),
+            ("active=2 target=2\n".to_owned(), Build::current(), "pg_dump"),
+        ] {
+            let temp = tempfile::tempdir().unwrap();
+            fs::write(temp.path().join(VERSION), &text).unwrap();
+
+            let refusal = DataDir::open(temp.path(), &build).unwrap_err().to_string();
+            assert!(refusal.contains(reason), "{refusal}");
             assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1);
+            assert_eq!(fs::read_to_string(temp.path().join(VERSION)).unwrap(), text);
         }
-        let reopened = DataDir::open(temp.path(), &Build::current()).unwrap();
-        assert_eq!(reopened.version().unwrap(), Some(ClusterVersion::at(2)));
+    }
+
+    #[test]
+    fn a_new_directory_has_a_version_before_it_has_a_store() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(temp.path(), &Build::current()).unwrap();
+        assert_eq!(data_dir.version().unwrap(), ClusterVersion::at(OLDEST));
     }
 
     #[test]
     fn a_damaged_version_is_restored_from_the_identity() {
         let temp = tempfile::tempdir().unwrap();
-        let version = ClusterVersion::at(2);
+        let version = ClusterVersion::at(LATEST);
         let identity = proto::wire::StoreIdentity { version: Some(version), ..Default::default() };
         DataDir::open(temp.path(), &Build::current()).unwrap().write_identity(&identity).unwrap();
-        for text in [version_text(version).replace("target=2", "target=6"), "active=".into()] {
+        for text in [version_text(version).replace("target=", "target=1"), "active=".into()] {
             fs::write(temp.path().join(VERSION), text).unwrap();
-            assert_eq!(DataDir::open(temp.path(), &Build::current()).unwrap().version().unwrap(), Some(version));
+            assert_eq!(DataDir::open(temp.path(), &Build::current()).unwrap().version().unwrap(), version);
             assert_eq!(fs::read_to_string(temp.path().join(VERSION)).unwrap(), version_text(version));
         }
     }

@@ -16,19 +16,12 @@ pub mod shared_task;
 mod tests;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use node::NodeVersion;
 use prost::Message;
-use proto::version::Feature;
 
 /// The size of a frame without its payload, in bytes.
 const HEADER_BYTES: usize = 13;
 /// The maximum number of unanswered calls on a connection.
 const MAX_CALLS: usize = 1 << 16;
-
-/// Returns whether all nodes of the cluster know the frame protocol. Release 0.1.0 speaks only gRPC.
-pub fn is_enabled(version: &NodeVersion) -> bool {
-    version.current().allows(Feature::FewRoundTrips)
-}
 
 /// The meaning of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use clap::Subcommand;
 use kv::Clock;
 use platform::{channels::is_tls_fault, clock::SystemClock};
-use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, FinalizeUpgradeRequest, StoreState};
+use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, FinalizeUpgradeRequest, StoreState};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
@@ -52,13 +52,11 @@ pub(super) async fn run(
 
 async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
     let started = SystemClock.now();
-    let unfinished = "the upgrade cannot be finalized: a node still runs a release before 0.1";
-    ensure!(fetch_status(client).await?.version.is_some(), unfinished);
     let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(describe_status)?.into_inner().target;
     let progress = crate::progress::spinner(&format!("activating cluster version {target}"));
     loop {
         let waits_for = match fetch_status(client).await {
-            Ok(status) if ClusterVersion::or_first(status.version).active >= target => break,
+            Ok(status) if status.version.unwrap_or_default().active >= target => break,
             Ok(status) => {
                 let stores = status.stores.into_iter().filter_map(|status| status.store);
                 let behind =
@@ -113,7 +111,7 @@ pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
         json!(s.pd_term),
         json!(s.last_timestamp),
         json!(s.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
-        json!(ClusterVersion::or_first(s.version).active),
+        json!(s.version.unwrap_or_default().active),
     ]);
     table
 }

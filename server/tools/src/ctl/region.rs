@@ -235,7 +235,7 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
 }
 
 /// Returns the start and then the end of each region, as a table's name and the values of a key. Returns nothing if the
-/// node cannot tell, because it runs an older release or does not serve SQL yet.
+/// node cannot tell, because it does not serve SQL yet.
 async fn readable_bounds(client: &mut Client, regions: &[RegionStatus]) -> Vec<String> {
     let mut keys = Vec::new();
     for status in regions {

@@ -296,7 +296,7 @@ fn apply_options(definer: &Definer<'_>, function: &mut Function, list: &List) ->
                 function.options.support = support.oid;
             }
             ("set", Some(Node::VariableSetStmt(set))) => {
-                assign(&mut function.options.settings, Assignment::from_stored_node(set)?)
+                assign(&mut function.options.settings, Assignment::from_node(set)?)
             }
             ("as" | "language", _) => {}
             _ => {

@@ -367,10 +367,6 @@ impl<'t> Printer<'t> {
                 ExprKind::CoerceViaIo(value, _) if self.names.is_string(value.ty) || self.names.is_string(step.ty) => {
                     self.marked_cast(cast, operand, form, None)
                 }
-                // The nodes of that dialect cannot read `pg_cast_elements`.
-                _ if pg::dialect::is_postgres15() => {
-                    Err(pg::parsed::not_yet("a user-defined cast of an array's elements in a definition"))
-                }
                 _ => self.marked_cast(cast, operand, form, Some(element)),
             };
         }

@@ -193,12 +193,8 @@ impl Securable {
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
             _ => None,
         };
-        let mut protection = Protection {
-            owner,
-            acl: granted.map(|granted| Acl::of(owner, &granted)),
-            lists_maintain: true,
-            ..Protection::default()
-        };
+        let mut protection =
+            Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() };
         if self.oid == pg::catalog::PG_SUBSCRIPTION && self.class == Class::Table {
             // PUBLIC may read all columns but the connection string, which may hold a password.
             let columns =
@@ -210,31 +206,6 @@ impl Securable {
     }
 }
 
-impl Protection {
-    /// Writes the owners' MAINTAIN into a record that omits it. `class` is that of the protected object.
-    pub fn list_maintain(&mut self, class: Class) {
-        if std::mem::replace(&mut self.lists_maintain, true) {
-            return;
-        }
-        let of_owner = |owner| acl::AclItem { grantee: owner, grantor: owner, privileges: acl::MAINTAIN, options: 0 };
-        if let Some(list) = self.acl.as_mut().filter(|_| all_privileges(class) & acl::MAINTAIN != 0) {
-            list.add(of_owner(self.owner));
-        }
-        for default in self.defaults.iter_mut().filter(|default| class == Class::Database && default.objects == "r") {
-            default.acl.add(of_owner(default.role));
-        }
-    }
-}
-
-/// Returns a stored record with the owners' MAINTAIN in its ACLs.
-fn with_maintain(record: &Arc<Protection>, class: Class) -> Arc<Protection> {
-    let mut record = Arc::clone(record);
-    if !record.lists_maintain {
-        Arc::make_mut(&mut record).list_maintain(class);
-    }
-    record
-}
-
 impl CatalogSnapshot {
     /// Returns the key of the object's `Protection` record.
     pub fn protection_key(&self, object: &Securable) -> ProtectionKey {
@@ -244,7 +215,7 @@ impl CatalogSnapshot {
     /// Returns the object's owner, ACLs and policies. An object without a stored record gets the built-in defaults.
     pub fn protection(&self, object: &Securable) -> Arc<Protection> {
         let stored = self.protections().get(&self.protection_key(object));
-        stored.map_or_else(|| Arc::new(object.initial_protection()), |record| with_maintain(record, object.class))
+        stored.map_or_else(|| Arc::new(object.initial_protection()), Arc::clone)
     }
 
     /// Returns the objects that have a stored `Protection` record (owner, ACLs and policies). The candidates are all
@@ -257,7 +228,7 @@ impl CatalogSnapshot {
             _ => self.securable(oid).filter(|_| scope == self.searched().database),
         };
         let found = self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, record)));
-        found.map(|(object, record)| (object.clone(), with_maintain(record, object.class))).collect()
+        found.map(|(object, record)| (object, Arc::clone(record))).collect()
     }
 
     /// The session's database.

@@ -173,7 +173,7 @@ impl DependencyCollector<'_> {
         let table = self.table;
         self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
         // A bound text qualifies user-defined types, so it has a dot if it names one or reads a field of one.
-        if !table.family.is_unbound && pg::aliases::ids(text).is_empty() && !text.contains('.') {
+        if pg::aliases::ids(text).is_empty() && !text.contains('.') {
             return;
         }
         match catalog.references(table, (kind, text)) {

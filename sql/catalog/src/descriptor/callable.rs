@@ -85,8 +85,7 @@ fn calls_session_builtin(text: &str) -> bool {
     static ANSWERS: LazyLock<Mutex<AgingCache<String, bool>>> =
         LazyLock::new(|| Mutex::new(AgingCache::new(CACHED_TEXTS_MAX)));
 
-    // The grammar of PostgreSQL 15 may read the same text differently.
-    if text.len() > CACHED_TEXT_BYTES_MAX || pg::dialect::is_postgres15() {
+    if text.len() > CACHED_TEXT_BYTES_MAX {
         return pg::binding::needs_session(text);
     }
 

@@ -53,8 +53,8 @@ impl TableDescriptor {
             || self.exclusions().any(|(index, _)| index.id == id)
     }
 
-    /// Returns the recorded links of a partition's indexes, which may include dropped indexes. `None` for a partition
-    /// that was made below cluster version 3, where the definitions of the indexes decide.
+    /// Returns the recorded links of a partition's indexes, which may include dropped indexes. `None` for a table that
+    /// has never been a partition.
     pub fn stored_index_links(&self) -> Option<Vec<IndexLink>> {
         let link = |pair: &str| {
             let (own_id, above) = pair.split_once(':')?;

@@ -71,9 +71,6 @@ pub struct ColumnDescriptor {
     /// True for a generated column that is computed when it is read. In stored and decoded rows it is always NULL, even
     /// if it is declared NOT NULL.
     pub is_virtual: bool,
-    /// True if the column uses the key encoding of the older FlareDB version that created it. That encoding keeps the
-    /// trailing blanks of `character` values, and preserves no order for types without their own `Datum` variant.
-    pub has_legacy_keys: bool,
     /// The order of the column's values in keys, unless it is that of their bytes. Only set for types that
     /// [have collated keys](ColumnType::has_collated_keys).
     pub collator: Option<pg::collation::Collator>,
@@ -103,7 +100,6 @@ impl ColumnDescriptor {
             missing: None,
             generated: None,
             is_virtual: false,
-            has_legacy_keys: false,
             collator: None,
         }
     }
@@ -356,8 +352,7 @@ pub struct IndexExpression {
     pub order: KeyOrder,
 }
 
-/// The sort order of one key of an `ExpressionIndex`. An index from an older FlareDB version always has the default
-/// order, even if its CREATE INDEX specifies another.
+/// The sort order of one key of an `ExpressionIndex`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct KeyOrder {
     /// Whether the key is sorted in descending order (DESC).
@@ -370,11 +365,6 @@ pub struct KeyOrder {
     /// Ignored for a type that has no sort key or has its own `Datum` variant.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
-    /// Whether the index stores order-preserving bytes ([`pg::eval::key_prefix`]) in front of each value. Ignored for a
-    /// type that has a sort key or its own `Datum` variant. False in the older key format
-    /// ([`ColumnDescriptor::has_legacy_keys`]).
-    #[prost(bool, tag = "4")]
-    pub has_key_prefix: bool,
 }
 
 /// A column of an index.

@@ -1,8 +1,7 @@
 //! NOT NULL constraints, with their names. Pure logic, without I/O.
 //!
 //! [`ColumnDescriptor::nullable`] is false only if no row has a NULL, so plans may rely on it. A constraint that is NOT
-//! VALID leaves it true, and binds only writers. That mark, the name and the inheritance are annotations of the column,
-//! which older releases keep without knowing them.
+//! VALID leaves it true, and binds only writers. That mark, the name and the inheritance are annotations of the column.
 
 use super::{ColumnDescriptor, TableDescriptor, annotation::AnnotationKind};
 use analyzer::ddl::make_object_name;
@@ -100,16 +99,5 @@ impl TableDescriptor {
         for kind in ANNOTATIONS {
             self.annotate(kind, self.columns[at].id, None);
         }
-    }
-
-    /// Completes a decoded descriptor, in which an older release may have set or dropped NOT NULL without the
-    /// annotations. The names depend on the record alone, so all nodes agree, and the next change stores them.
-    pub(super) fn complete_not_nulls(&mut self) {
-        for at in 0..self.columns.len() {
-            if !self.rejects_null(&self.columns[at]) {
-                self.drop_not_null(at);
-            }
-        }
-        self.name_not_nulls(|_| false);
     }
 }

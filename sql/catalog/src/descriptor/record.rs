@@ -47,8 +47,6 @@ struct ColumnRecord {
     missing: Option<Bytes>,
     #[prost(string, optional, tag = "11")]
     generated: Option<String>,
-    #[prost(bool, tag = "12")]
-    has_key_prefix: bool,
     #[prost(string, optional, tag = "40")]
     collator: Option<String>,
     #[prost(bool, tag = "130")]
@@ -101,7 +99,7 @@ struct SequenceAnnotationsRecord {
     unlogged: Option<bool>,
 }
 
-/// The stored form of a table descriptor. Tags 10, 14 and 16 occur in older records and must not be reused.
+/// The stored form of a table descriptor.
 #[derive(Clone, PartialEq, Message)]
 struct TableRecord {
     #[prost(uint32, tag = "1")]
@@ -134,16 +132,6 @@ struct TableRecord {
     family: Option<RelationshipsRecord>,
     #[prost(uint32, tag = "18")]
     hash_shards: u32,
-}
-
-/// Decodes the fields that older FlareDB versions stored directly in a table's record. Current versions store them in
-/// the nested [`RelationshipsRecord`].
-#[derive(Clone, PartialEq, Message)]
-struct LegacyTableRecord {
-    #[prost(uint32, repeated, tag = "14")]
-    referrers: Vec<u32>,
-    #[prost(bool, tag = "16")]
-    row_security: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -266,9 +254,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
-        // Records written by older FlareDB versions lack the `entries` field. A unique index always stores entries, so
-        // assume the kind `Values` for it.
-        let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
+        let entries = IndexEntryKind::try_from(entries);
         let entries = entries.map_err(|_| corruption_error(format!("index {name} has entries of no known kind")))?;
         Ok(ExpressionIndex {
             id,
@@ -423,7 +409,6 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         missing: column.missing.clone(),
         generated: column.generated.clone(),
         is_virtual: column.is_virtual,
-        has_key_prefix: !column.has_legacy_keys,
         collator: column.collator.map(Collator::stored),
     };
     let record = TableRecord {
@@ -516,12 +501,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = TableRelationships::from(record.family.unwrap_or_default());
-    let older = record_of::<LegacyTableRecord>(bytes)?;
     family.remove_annotations(AnnotationKind::CollatorVersion, |version| version == KEY_VERSION);
-    family.row_security |= older.row_security;
-    if family.referrers.is_empty() {
-        family.referrers = older.referrers;
-    }
     let column = |column: ColumnRecord| {
         let pg_type = PgType::of_column(column.type_oid)
             .ok_or_else(|| corruption_error(format!("column {} has type oid {}", column.name, column.type_oid)))?;
@@ -541,7 +521,6 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             missing: column.missing,
             generated: column.generated,
             is_virtual: column.is_virtual,
-            has_legacy_keys: !column.has_key_prefix,
             collator: column.collator.as_deref().map(Collator::of_stored).transpose()?,
         })
     };
@@ -558,7 +537,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let foreign_keys =
         record.foreign_keys.into_iter().map(|key| key.into_descriptor(columns.len())).collect::<SqlResult<_>>()?;
     let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
-    let mut table = TableDescriptor {
+    let table = TableDescriptor {
         id: record.id,
         storage_id: record.storage_id,
         schema: record.schema,
@@ -575,7 +554,6 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         family,
         expression_indexes: expression_indexes.collect::<SqlResult<_>>()?,
     };
-    table.complete_not_nulls();
     Ok(Arc::new(table))
 }
 
@@ -597,7 +575,7 @@ mod tests {
             keys: vec![IndexExpression {
                 expr: "lower(k)".into(),
                 column_type: PgType::Text.plain(),
-                order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true, has_key_prefix: true },
+                order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true },
             }],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
@@ -671,7 +649,6 @@ mod tests {
                 missing: Some(Bytes::from_static(b"\x01")),
                 generated: Some("a + 1".into()),
                 is_virtual: true,
-                has_legacy_keys: false,
                 collator: None,
             }],
             key: vec![0],

@@ -53,9 +53,6 @@ pub struct TableRelationships {
     /// The functions and operators that the table's expressions may call. The list is not stored, but computed when the
     /// table is added to a catalog snapshot.
     pub callable: ReferencedRoutines,
-    /// True if an older FlareDB version stored the table's expressions, so that the names in them still depend on the
-    /// search path: they are not [bound](pg::binding) yet.
-    pub is_unbound: bool,
 }
 
 /// The ON COMMIT action of a temporary table. The discriminants are part of the stored format.
@@ -143,8 +140,6 @@ pub(crate) struct RelationshipsRecord {
     on_commit: i32,
     #[prost(btree_map = "uint64, string", tag = "9")]
     annotations: Annotations,
-    #[prost(bool, tag = "10")]
-    is_bound: bool,
     #[prost(bool, tag = "13")]
     row_security: bool,
 }
@@ -172,7 +167,6 @@ impl From<&TableRelationships> for RelationshipsRecord {
             on_commit,
             annotations,
             callable: _,
-            is_unbound,
         } = family.clone();
         let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
         RelationshipsRecord {
@@ -186,7 +180,6 @@ impl From<&TableRelationships> for RelationshipsRecord {
             keys_disabled,
             row_security,
             on_commit: on_commit.into(),
-            is_bound: !is_unbound,
             annotations,
         }
     }
@@ -223,7 +216,6 @@ impl From<RelationshipsRecord> for TableRelationships {
             on_commit,
             annotations,
             callable,
-            is_unbound: !record.is_bound,
         }
     }
 }

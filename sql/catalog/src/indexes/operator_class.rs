@@ -101,7 +101,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Returns the `pg_opclass.oid` of a class. Returns `None` if an older version of its extension did not create it.
+    /// Returns the `pg_opclass.oid` of a class. Returns `None` if its extension has not created it.
     pub fn oid_of_class(&self, class: &IndexClass) -> Option<u32> {
         if class.extension.is_none() {
             return Some(class.oid);

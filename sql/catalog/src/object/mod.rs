@@ -34,11 +34,8 @@ pub struct ObjectDescriptor {
     pub version: u64,
     /// The statements that define the object: the CREATE, followed by later statements such as ALTER or COMMENT.
     pub statements: Vec<String>,
-    /// The search path at creation time. It is ignored if `is_bound` is set.
+    /// The search path at creation time. It is ignored if the object [is bound](Self::is_bindable).
     pub path: Vec<String>,
-    /// Whether the names in the statements are bound: pinned to their objects, independent of the search
-    /// path.
-    pub is_bound: bool,
     /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
     /// The ids of the other objects, such as types, functions and views, that this object depends on.
@@ -71,7 +68,6 @@ impl ObjectDescriptor {
             others,
             rule_of,
             extension: None,
-            is_bound: false,
             properties: None,
         }
     }
@@ -180,8 +176,6 @@ struct ObjectRecord {
     rule_of: Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     extension: Option<u32>,
-    #[prost(bool, tag = "13")]
-    is_bound: bool,
     #[prost(oneof = "Properties", tags = "20, 21, 22, 38")]
     properties: Option<Properties>,
 }
@@ -230,7 +224,6 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         others: object.others,
         rule_of: object.rule_of,
         extension: object.extension,
-        is_bound: object.is_bound,
         properties: object.properties,
     })
 }
@@ -252,7 +245,6 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
         others: record.others,
         rule_of: record.rule_of,
         extension: record.extension,
-        is_bound: record.is_bound,
         properties: record.properties,
     }))
 }
@@ -277,7 +269,6 @@ mod tests {
                 others: vec!["w".into()],
                 rule_of: Some(7),
                 extension: Some(6),
-                is_bound: true,
                 properties: Some(Properties::Publication(Publication { update: true, ..Publication::default() })),
             };
             assert_eq!(*decode(&encode(&object)).unwrap(), object);

@@ -46,8 +46,6 @@ pub const CREATE_SUBSCRIPTION: u32 = 6304;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
 
-/// The number of predefined roles that PostgreSQL 15 has. They come first in [`PREDEFINED`].
-const PREDEFINED_IN_15: usize = 12;
 /// PostgreSQL's predefined roles (manual, 22.5). They are not stored with the other roles.
 static PREDEFINED: LazyLock<[Role; 16]> = LazyLock::new(|| {
     let names = [
@@ -72,52 +70,26 @@ static PREDEFINED: LazyLock<[Role; 16]> = LazyLock::new(|| {
 });
 
 /// A row of `pg_auth_members`. Memberships have no cycle, and there is at most one for each role, member and grantor.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Message)]
 pub struct Membership {
     /// The oid of the granted role.
+    #[prost(uint32, tag = "1")]
     pub role: u32,
     /// The member's oid.
+    #[prost(uint32, tag = "2")]
     pub member: u32,
     /// The grantor's oid. A grant by any superuser counts as one by `postgres`.
+    #[prost(uint32, tag = "3")]
     pub grantor: u32,
     /// ADMIN: the member may grant the role to others.
+    #[prost(bool, tag = "4")]
     pub admin: bool,
     /// INHERIT: the member has the role's privileges without SET ROLE.
+    #[prost(bool, tag = "5")]
     pub inherit: bool,
     /// SET: the member may SET ROLE to the role.
+    #[prost(bool, tag = "6")]
     pub set: bool,
-}
-
-/// A stored [`Membership`]. Builds before cluster version 4 write neither `inherit` nor `set`.
-#[derive(Clone, Copy, PartialEq, Message)]
-struct MembershipRecord {
-    #[prost(uint32, tag = "1")]
-    role: u32,
-    #[prost(uint32, tag = "2")]
-    member: u32,
-    #[prost(uint32, tag = "3")]
-    grantor: u32,
-    #[prost(bool, tag = "4")]
-    admin: bool,
-    #[prost(bool, optional, tag = "5")]
-    inherit: Option<bool>,
-    #[prost(bool, optional, tag = "6")]
-    set: Option<bool>,
-}
-
-impl MembershipRecord {
-    fn of(Membership { role, member, grantor, admin, inherit, set }: Membership) -> Self {
-        MembershipRecord { role, member, grantor, admin, inherit: Some(inherit), set: Some(set) }
-    }
-
-    /// A membership without options inherits if its member does. It counts as a grant by `postgres`, because its
-    /// grantor needed no ADMIN option and may have been dropped.
-    fn into_membership(self, roles: &[Role]) -> Membership {
-        let MembershipRecord { role, member, grantor, admin, inherit, set } = self;
-        let grantor = if inherit.is_some() { grantor } else { POSTGRES_OID };
-        let inherit = inherit.unwrap_or_else(|| roles.iter().all(|other| other.oid != member || other.inherit));
-        Membership { role, member, grantor, admin, inherit, set: set.unwrap_or(true) }
-    }
 }
 
 /// A setting's default for new sessions, from ALTER ROLE … SET or ALTER DATABASE … SET.
@@ -352,16 +324,6 @@ impl Roles {
     pub fn is_admin(&self, member: u32, role: u32) -> bool {
         self.is_superuser(member) || self.reached(member, false).into_iter().any(|via| self.is_direct_admin(via, role))
     }
-    /// Returns true if a build before cluster version 4 would misread a membership.
-    pub fn has_membership_options(&self) -> bool {
-        self.memberships.iter().any(|grant| {
-            let is_predefined_since_16 = PREDEFINED[PREDEFINED_IN_15..].iter().any(|role| role.oid == grant.role);
-            is_predefined_since_16
-                || grant.grantor != POSTGRES_OID
-                || !grant.set
-                || grant.inherit != self.inherits(grant.member)
-        })
-    }
     /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
         let applies = |default: &&SettingDefault| {
@@ -418,7 +380,7 @@ struct RolesRecord {
     #[prost(message, repeated, tag = "4")]
     all: Vec<Role>,
     #[prost(message, repeated, tag = "5")]
-    memberships: Vec<MembershipRecord>,
+    memberships: Vec<Membership>,
     #[prost(message, repeated, tag = "6")]
     defaults: Vec<SettingDefault>,
     #[prost(string, optional, tag = "7")]
@@ -457,7 +419,6 @@ pub fn encode(roles: &Roles) -> Bytes {
         system_settings,
         namespace_grants,
     } = roles.clone();
-    let memberships = memberships.into_iter().map(MembershipRecord::of).collect();
     versioned(&RolesRecord {
         version,
         secret,
@@ -490,7 +451,6 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         system_settings,
         namespace_grants,
     } = record_of(bytes)?;
-    let memberships = memberships.into_iter().map(|record| record.into_membership(&all)).collect();
     Ok(Roles {
         version,
         secret,
@@ -519,15 +479,6 @@ mod tests {
         assert_eq!(decode(&encode(&roles)).unwrap(), roles);
         assert!(decode(b"").is_err());
         assert!(!format!("{roles:?}").contains("secret"));
-    }
-
-    #[test]
-    fn a_membership_without_options_follows_its_member() {
-        let record = MembershipRecord { role: 1, member: 2, grantor: 3, admin: false, inherit: None, set: None };
-        for inherit in [false, true] {
-            let membership = record.into_membership(&[Role { oid: 2, inherit, ..Role::default() }]);
-            assert_eq!((membership.inherit, membership.set, membership.grantor), (inherit, true, POSTGRES_OID));
-        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message;
 
-use super::acl::{Acl, MAINTAIN};
+use super::acl::Acl;
 use crate::{role::Roles, shared_map::SharedMap};
 
 /// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
@@ -39,19 +39,9 @@ pub struct Protection {
     /// For a schema or a database: the default privileges of new objects in it.
     #[prost(message, repeated, tag = "6")]
     pub defaults: Vec<DefaultAcl>,
-    /// False in a record of a build before cluster version 4, whose ACLs omit that an owner has MAINTAIN.
-    #[prost(bool, tag = "7")]
-    pub lists_maintain: bool,
 }
 
 impl Protection {
-    /// Returns true if an ACL gives MAINTAIN to a role other than the owner.
-    pub fn shares_maintain(&self) -> bool {
-        let defaults = self.defaults.iter().map(|default| (default.role, &default.acl));
-        let mut lists = self.acl.iter().map(|acl| (self.owner, acl)).chain(defaults);
-        lists.any(|(owner, acl)| acl.items.iter().any(|item| item.grantee != owner && item.privileges & MAINTAIN != 0))
-    }
-
     /// Returns true if the role owns the object, or appears in one of its ACLs or policies.
     pub fn mentions(&self, role: u32) -> bool {
         self.owner == role

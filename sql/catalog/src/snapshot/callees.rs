@@ -142,7 +142,6 @@ mod tests {
                 others: Vec::new(),
                 rule_of: None,
                 extension: None,
-                is_bound: true,
                 properties: None,
             };
             Arc::new(object)

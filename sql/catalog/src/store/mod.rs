@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   table 1  descriptors    table id u32       → descriptor (record.rs)
-//!   table 2  names          only locked; older backups have rows
+//!   table 2  names          only locked
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
 //!   table 4  garbage        storage id u32     → gateway id              dropped rows, see `garbage`
 //!   table 5  sequences      sequence id u32    → descriptor (record.rs)

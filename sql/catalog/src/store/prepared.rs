@@ -14,7 +14,6 @@ use prost::Message;
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
-    version::Feature,
     wire::{self, TableUse},
 };
 
@@ -136,10 +135,7 @@ pub async fn read(txn: &Txn) -> SqlResult<Vec<PreparedRecord>> {
     Ok(records)
 }
 
-/// Returns the current records. Sends no request while the cluster version allows none.
+/// Returns the current records.
 pub async fn read_all(client: &Client) -> SqlResult<Vec<PreparedRecord>> {
-    if !client.pd().known_cluster_version().targets(Feature::PreparedTransactions) {
-        return Ok(Vec::new());
-    }
     read(&client.begin().await?).await
 }

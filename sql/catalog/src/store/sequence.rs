@@ -1,7 +1,7 @@
 //! Reads and changes the state of sequences. No change is ever rolled back.
 //!
 //! The leader of a sequence's key hands out its values ([`kv::sequence`]). Where the leader declines, because the key
-//! was deleted or an upgrade is not finalized, a transaction does the same work.
+//! was deleted, a transaction does the same work.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

@@ -134,19 +134,15 @@ struct GrantExecution<'a> {
     catalog: &'a CatalogSnapshot,
     change: &'a AclChange,
     grantees: Vec<u32>,
-    /// The privileges that ALL stands for, as far as the object has them.
-    all: Privileges,
     warnings: Vec<SqlError>,
 }
 
-/// Runs GRANT or REVOKE. Returns its warnings. GRANT ALL includes MAINTAIN only with `has_maintain`, which says that the
-/// cluster version allows it.
+/// Runs GRANT or REVOKE. Returns its warnings.
 pub fn run(
     pending: &mut PendingDdl,
     change: &AclChange,
     names: &[ObjectName],
     session_snapshot: &pg::SessionSnapshot,
-    has_maintain: bool,
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     check_grantor(&catalog, change)?;
@@ -156,7 +152,7 @@ pub fn run(
         .into_iter()
         .map(|name| resolve(&catalog, change.class, name, session_snapshot))
         .collect::<SqlResult<Vec<_>>>()?;
-    let mut granting = GrantExecution::new(&catalog, change, has_maintain)?;
+    let mut granting = GrantExecution::new(&catalog, change)?;
     // GRANT … ON TABLE also accepts sequences.
     let privileges = RequestedPrivileges::parse(
         change,
@@ -222,11 +218,10 @@ pub fn on_large_object(
 }
 
 impl<'a> GrantExecution<'a> {
-    fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange, has_maintain: bool) -> SqlResult<Self> {
+    fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange) -> SqlResult<Self> {
         let grantees =
             change.grantees.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
-        let all = if change.grants && !has_maintain { !acl::MAINTAIN } else { Privileges::MAX };
-        Ok(GrantExecution { catalog, change, grantees, all, warnings: Vec::new() })
+        Ok(GrantExecution { catalog, change, grantees, warnings: Vec::new() })
     }
 
     fn warn(&mut self, state: &'static str, message: String) {
@@ -242,7 +237,7 @@ impl<'a> GrantExecution<'a> {
         let all = all_privileges(object.class);
         let name = &object.name;
         let owner = protection.owner;
-        let whole = wanted_privileges.object_level.unwrap_or(all & self.all);
+        let whole = wanted_privileges.object_level.unwrap_or(all);
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
@@ -369,16 +364,14 @@ fn default_acl_object_type(class: Class) -> &'static str {
 }
 
 /// Runs ALTER DEFAULT PRIVILEGES for the objects that these roles will create in these schemas.
-/// `has_maintain` is as for [`run`].
 pub fn alter_defaults(
     pending: &mut PendingDdl,
     roles: &[RoleName],
     schemas: &[String],
     change: &AclChange,
-    has_maintain: bool,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let granting = GrantExecution::new(&catalog, change, has_maintain)?;
+    let granting = GrantExecution::new(&catalog, change)?;
     let all = all_privileges(change.class);
     let privileges = RequestedPrivileges::parse(change, all)?;
     if !privileges.column_level.is_empty() {
@@ -407,7 +400,7 @@ pub fn alter_defaults(
             let mut protection = Protection::clone(&pending.catalog.protection(place));
             let at = protection.defaults.iter().position(|default| default.role == role && default.objects == objects);
             let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
-            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all & granting.all))?;
+            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all))?;
             let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
             protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
             pending.protect(place, protection);

@@ -2,9 +2,6 @@
 //!
 //! A membership belongs to its grantor, who is `postgres` or has the ADMIN option on the role. Revoking that option
 //! therefore fails, or cascades to the memberships that were granted with it.
-//!
-//! Before cluster version 4 the rules of PostgreSQL 15 hold: CREATEROLE administers all roles but the superusers, and
-//! `postgres` is the grantor of every membership.
 
 use analyzer::ddl::{MembershipChange, MembershipOptions};
 use catalog::{
@@ -18,28 +15,25 @@ use catalog::{
 #[derive(Clone, Copy)]
 pub(super) struct Administrator<'a> {
     pub catalog: &'a CatalogSnapshot,
-    /// False while the cluster version demands the rules of PostgreSQL 15.
-    pub has_options: bool,
 }
 
 impl Administrator<'_> {
-    /// Returns true if the user may grant `role` to others.
-    fn is_admin(self, roles: &Roles, role: u32) -> bool {
-        let user = self.catalog.user();
-        roles.is_admin(user, role) || (!self.has_options && roles.may_create_roles(user))
-    }
-
     /// Fails with 42501 unless the user may alter or drop `role`. `verb` names the command in the error.
     pub fn check_controls(self, role: u32, verb: &str) -> SqlResult<()> {
         let roles = self.catalog.roles();
-        let detail = match roles.is_superuser(role) {
-            _ if self.catalog.is_superuser() => return Ok(()),
-            true => format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute."),
-            false if roles.may_create_roles(self.catalog.user()) && self.is_admin(roles, role) => return Ok(()),
-            false => format!(
+        let user = self.catalog.user();
+        let is_admin = !roles.is_superuser(role) && roles.may_create_roles(user) && roles.is_admin(user, role);
+        if self.catalog.is_superuser() || is_admin {
+            return Ok(());
+        }
+
+        let detail = if roles.is_superuser(role) {
+            format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute.")
+        } else {
+            format!(
                 "Only roles with the CREATEROLE attribute and the ADMIN option on role \"{}\" may {verb} this role.",
                 roles.name_of(role)
-            ),
+            )
         };
         Err(denied(format!("permission denied to {verb} role")).with_detail(detail))
     }
@@ -86,15 +80,14 @@ impl Administrator<'_> {
             };
             denied(format!("permission denied to {verb} role \"{name}\"")).with_detail(detail)
         };
-        if !self.is_admin(roles, role) || (roles.is_superuser(role) && !roles.is_superuser(user)) {
+        if !roles.is_admin(user, role) || (roles.is_superuser(role) && !roles.is_superuser(user)) {
             return Err(refusal());
         }
-        let may_grant = |grantor| grantor == POSTGRES_OID || !self.has_options || roles.is_direct_admin(grantor, role);
+        let may_grant = |grantor| grantor == POSTGRES_OID || roles.is_direct_admin(grantor, role);
         match named {
             Some(grantor) if !self.catalog.acts_as(user, grantor) || (grants && !may_grant(grantor)) => {
                 Err(denied(format!("permission denied to {verb} privileges as role \"{}\"", roles.name_of(grantor))))
             }
-            _ if !self.has_options => Ok(POSTGRES_OID),
             Some(grantor) => Ok(grantor),
             None if roles.is_superuser(user) => Ok(POSTGRES_OID),
             None => {

@@ -63,7 +63,6 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
                 Protection {
                     owner,
                     acl: grant::first_acl(&now, object.class, object.schema.as_deref(), owner),
-                    lists_maintain: true,
                     ..Protection::default()
                 },
             );

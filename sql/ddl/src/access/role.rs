@@ -42,8 +42,6 @@ pub struct RoleSettings<'a> {
     pub warns_of_md5: bool,
     /// The value of `createrole_self_grant`.
     pub self_grant: &'a str,
-    /// True if the cluster version allows the options of memberships. Until then, roles follow PostgreSQL 15.
-    pub has_membership_options: bool,
 }
 
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
@@ -61,7 +59,7 @@ pub async fn run(
     let before = catalog.roles().clone();
     let mut roles = (*before).clone();
     let mut notices = Vec::new();
-    let admin = Administrator { catalog: &catalog, has_options: settings.has_membership_options };
+    let admin = Administrator { catalog: &catalog };
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(admin, options)?;
@@ -73,10 +71,6 @@ pub async fn run(
             let role = role_to_alter(&catalog, &mut roles, role)?;
             check_alter(admin, role, options)?;
             apply_options(role, options, settings, &mut notices)?;
-            let member = role.oid;
-            let inherit = role.inherit;
-            let following = roles.memberships.iter_mut().filter(|grant| !admin.has_options && grant.member == member);
-            following.for_each(|grant| grant.inherit = inherit);
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
@@ -136,7 +130,7 @@ fn grant_initial_memberships(
 ) -> SqlResult<Vec<SqlError>> {
     let role = roles.last_oid;
     let creator = admin.catalog.user();
-    if admin.has_options && !admin.catalog.is_superuser() {
+    if !admin.catalog.is_superuser() {
         let only_admin = MembershipOptions { admin: Some(true), inherit: Some(false), set: Some(false) };
         membership::grant(roles, [role, creator, POSTGRES_OID], only_admin)?;
         let [inherit, set] = ["inherit", "set"]
@@ -276,9 +270,9 @@ fn check_attributes(
     let own = admin.catalog.roles().by_oid(admin.catalog.user()).cloned().unwrap_or_default();
     let attributes = [
         ("SUPERUSER", options.superuser, false),
-        ("CREATEDB", options.create_db, own.create_db || !admin.has_options),
-        ("REPLICATION", options.replication, own.replication && admin.has_options),
-        ("BYPASSRLS", options.bypass_rls, own.bypass_rls && admin.has_options),
+        ("CREATEDB", options.create_db, own.create_db),
+        ("REPLICATION", options.replication, own.replication),
+        ("BYPASSRLS", options.bypass_rls, own.bypass_rls),
     ];
     match attributes.into_iter().find(|(_, value, is_allowed)| value.is_some_and(counts) && !is_allowed) {
         Some((name, ..)) if !own.superuser => {
@@ -301,8 +295,6 @@ fn check_alter(admin: Administrator<'_>, role: &Role, options: &RoleOptions) -> 
     if role.oid == admin.catalog.user() && is_only_password {
         return Ok(());
     }
-    let is_protected = role.replication && !admin.has_options;
-    deny_unless_superuser(admin.catalog, &[(is_protected, "permission denied to alter role")])?;
     admin.check_controls(role.oid, "alter")?;
     check_attributes(admin, options, "alter", |_| true)
 }

@@ -259,20 +259,6 @@ fn are_types_alike(from: PgType, to: PgType) -> bool {
     from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
 }
 
-/// Returns whether a foreign key of `child` converts between types that are not [alike](are_types_alike).
-pub(crate) fn needs_type_conversion(
-    catalog: &CatalogSnapshot,
-    child: &TableDescriptor,
-    key: &ForeignKeyDescriptor,
-) -> bool {
-    let base_type_at = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
-    catalog.by_id(key.parent).is_some_and(|parent| {
-        key.columns.iter().zip(&key.referenced).any(|(child_column, other)| {
-            !are_types_alike(base_type_at(child, *child_column), base_type_at(parent, *other))
-        })
-    })
-}
-
 /// Returns whether each value of either type equals at most one of the other, whatever the session's settings are.
 /// Foreign keys need that, because they convert a value and then search for it.
 fn converts_exactly(from: PgType, to: PgType) -> bool {

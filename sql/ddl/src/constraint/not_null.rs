@@ -303,11 +303,7 @@ async fn set(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, co
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     validate_all(scope, pending, table, column).await?;
-    if !scope.only {
-        // An older release let a child lack the NOT NULL of its parent.
-        let before = Arc::clone(&pending.catalog);
-        pass_down(scope, pending, &before, table.id, column).await?;
-    }
+
     mark_local(pending, table.id, &[column], true)
 }
 

@@ -46,7 +46,6 @@ pub async fn run(
             let template = self::template(all, template.as_deref())?;
             let locale = locale.applied_to(all.database_locale(template.id))?;
             check_locale(all, &template, &locale)?;
-            let locale = locale_to_store(gateway, locale).await?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -62,9 +61,8 @@ pub async fn run(
                 path: Vec::new(),
                 tables: Vec::new(),
                 objects: Vec::new(),
-                others: initial_flags(gateway, *is_template).await?,
+                others: if *is_template { vec![catalog::database::IS_TEMPLATE.to_owned()] } else { Vec::new() },
                 rule_of: None,
-                is_bound: false,
                 properties: None,
                 extension: None,
             }));
@@ -132,23 +130,6 @@ fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: boo
         pending.put_object(Arc::new(new));
     }
     Ok(())
-}
-
-/// Returns the locale to store for a new database. Until the cluster version allows collations, a locale that sorts by
-/// bytes becomes the default one, which is how the older nodes understand it.
-async fn locale_to_store(gateway: &Gateway, locale: DatabaseLocale) -> SqlResult<DatabaseLocale> {
-    let is_allowed = gateway.config().pd.cluster_version().await?.allows(proto::version::Feature::Collations);
-    Ok(if is_allowed || locale.collation()?.collator.is_some() { locale } else { DatabaseLocale::default() })
-}
-
-/// Returns the marks of a new database.
-async fn initial_flags(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
-    let version = gateway.config().pd.cluster_version().await?;
-    let marks = [
-        (catalog::database::IS_TEMPLATE, is_template),
-        (catalog::database::OWN_ADVISORY_LOCKS, version.allows(proto::version::Feature::ExtendedObjects)),
-    ];
-    Ok(marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark.to_owned()).collect())
 }
 
 /// Sets a database's comment. An empty text removes it.

@@ -156,8 +156,7 @@ fn build_descriptor(
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
         let pg_type = column_type.pg_type;
         let by_sort_key = !create.unique && (pg_type.is_array() || !pg::keys::is_bytewise(pg_type.oid()));
-        let order =
-            KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
+        let order = KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key };
         keys.push(IndexExpression { expr: text, column_type, order });
     }
     for name in &create.included {
@@ -219,11 +218,10 @@ fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
     }
 }
 
-/// Returns whether a new index gets [`IndexEntryKind::ClassTerms`]. While the cluster version does not allow them, only
-/// an exclusion constraint does, and is refused at its commit. Any other index then gets the older kind of entries.
-async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &ExpressionIndex) -> SqlResult<bool> {
+/// Returns whether a new index gets [`IndexEntryKind::ClassTerms`].
+fn has_class_terms(create: &CreateIndex, index: &ExpressionIndex) -> bool {
     if create.exclusion.is_some() {
-        return Ok(create.method != "btree");
+        return create.method != "btree";
     }
     let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
     let has_range_or_path =
@@ -238,8 +236,7 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
             .iter()
             .filter_map(|key| key.class.as_ref())
             .any(|class| pg::terms::is_trigram_class(&class.name));
-    let feature = proto::version::Feature::ExclusionConstraints;
-    Ok(is_useful && !create.unique && gateway.config().pd.cluster_version().await?.allows(feature))
+    is_useful && !create.unique
 }
 
 /// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind
@@ -265,7 +262,7 @@ pub async fn create(
     crate::constraint::exclusion::resolve_operators(&pending.catalog, table, &mut bound)?;
     let create = &bound;
     let mut on_expressions = ExpressionIndex { id, ..build_descriptor(&pending.catalog, table, create)? };
-    if has_class_terms(gateway, create, &on_expressions).await? {
+    if has_class_terms(create, &on_expressions) {
         on_expressions.entries = IndexEntryKind::ClassTerms;
     }
     check_vector(&on_expressions)?;
@@ -278,12 +275,7 @@ pub async fn create(
     }
     let mut new = crate::constraint::foreign_key::next(&calling);
     new.expression_indexes.push(on_expressions.clone());
-    if create.concurrently {
-        // A concurrent build publishes its index before the statement's changes are checked.
-        let mut trial = pending.clone();
-        trial.put(Arc::new(new.clone()));
-        crate::cluster_version::check(gateway, &pending.catalog, &trial).await?;
-    }
+
     if on_expressions.entries != IndexEntryKind::None {
         if create.concurrently {
             index::build_concurrently(

@@ -84,7 +84,7 @@ fn reads_any_column(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool 
 
 /// Returns the object id of each comment on the index or constraint of `table` that has this oid.
 fn comments(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<u32> {
-    let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(catalog, note)?)));
+    let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(note)?)));
     all.filter(|(_, comment)| comment.subject.oid == oid).map(|(id, _)| id).collect()
 }
 
@@ -137,7 +137,7 @@ fn reset_partition_index(
     update_descriptor(pending, &table, |new| {
         new.annotate(parameters(index_id), index_id, root.annotation(parameters(above), above).map(str::to_owned));
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
-        new.annotate(AnnotationKind::InheritedIndex, index_id, table.stored_index_links().map(|_| String::new()));
+        new.annotate(AnnotationKind::InheritedIndex, index_id, Some(String::new()));
         // As after DROP INDEX, the replica identity stays USING INDEX, without an index.
         for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("i".to_owned()))] {
             if table.annotation(kind, WHOLE) == Some(oid.to_string().as_str()) {

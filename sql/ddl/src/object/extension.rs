@@ -20,7 +20,6 @@ use pg::{
     catalog::{Catalog, Definition, Row, with_current},
     extensions::{CreateExtension, Extension, Statement, pg_cron},
 };
-use proto::version::Feature;
 
 use crate::PendingDdl;
 
@@ -99,12 +98,6 @@ fn target_schema(
     }
 }
 
-/// Returns the statements of an extension's script that the cluster version allows.
-async fn allowed_statements(gateway: &Gateway, extension: &Extension) -> SqlResult<Vec<ParsedStatement>> {
-    let allows_all = gateway.config().pd.cluster_version().await?.allows(Feature::SpatialAndSparseTypes);
-    Ok(if allows_all { extension.statements()? } else { extension.statements_before_version_4()? })
-}
-
 /// Installs the extension `required`, which that of `create` needs. Fails with 42704 without CASCADE.
 async fn create_required(
     gateway: &Gateway,
@@ -164,7 +157,7 @@ async fn create(
     if let Some(required) = extension.requires.filter(|required| pending.catalog.extension(required).is_none()) {
         notices.push(create_required(gateway, pending, (create, required), session_snapshot).await?);
     }
-    let statements = allowed_statements(gateway, extension).await?;
+    let statements = extension.statements()?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
         id,
@@ -179,7 +172,6 @@ async fn create(
         others: vec![extension.comment.to_owned()],
         rule_of: None,
         extension: None,
-        is_bound: false,
         properties: None,
     };
     add_members(pending, &object, id + 1, &statements)?;
@@ -187,7 +179,7 @@ async fn create(
     Ok(notices)
 }
 
-/// Runs ALTER EXTENSION … UPDATE: adds the members that the release which installed the extension did not have.
+/// Runs ALTER EXTENSION … UPDATE: adds the members that the extension's script has gained since its installation.
 async fn update(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -196,7 +188,7 @@ async fn update(
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = find_installed(&pending.catalog, name)?;
     check_version(extension, version)?;
-    let mut missing = allowed_statements(gateway, extension).await?;
+    let mut missing = extension.statements()?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));
@@ -212,7 +204,7 @@ async fn update(
     Ok(Vec::new())
 }
 
-/// Returns the part of a script's statement that identifies its member. A view stays as an earlier release has made it.
+/// Returns the part of a script's statement that identifies its member. A view keeps its installed query.
 fn member_identity(statement: &str) -> &str {
     let text = statement.trim();
     text.split_once(" AS").filter(|_| text.starts_with("CREATE VIEW ")).map_or(text, |(head, _)| head)

@@ -148,15 +148,12 @@ fn created(catalog: &CatalogSnapshot, id: u32, stored: Stored, session: &Session
     {
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
-    Ok(Arc::new(ObjectDescriptor { is_bound: object.is_bindable(), ..object }))
+    Ok(Arc::new(object))
 }
 
 /// Returns the next version of a descriptor, with generated statements.
 fn restated(object: &ObjectDescriptor, stored: Stored) -> ObjectDescriptor {
-    ObjectDescriptor {
-        is_bound: object.is_bindable(),
-        ..Arc::unwrap_or_clone(object.remade(stored.object, stored.statements))
-    }
+    Arc::unwrap_or_clone(object.remade(stored.object, stored.statements))
 }
 
 /// Stores a changed definition of an object whose expressions keep their meaning.

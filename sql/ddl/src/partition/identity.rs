@@ -6,8 +6,6 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
-use gateway::Gateway;
-use proto::version::Feature;
 
 use super::partition_index::{current_table, update_descriptor};
 use crate::PendingDdl;
@@ -32,15 +30,11 @@ pub(crate) fn changed_column(action: &AlterAction) -> Option<&str> {
 }
 
 /// Fails with 42P16 if a subcommand would make the identity of a partitioned table and of a partition differ.
-pub(crate) fn check_alterable(
-    catalog: &CatalogSnapshot,
-    table: &Table,
-    action: &AlterAction,
-    only: bool,
-) -> SqlResult<()> {
-    let Some(at) = changed_column(action).and_then(|name| table.position(name)) else { return Ok(()) };
-    // An older release let a partition have an identity of its own.
-    let is_own = sequence_owner(catalog, &table.columns[at]) == Some(table.id);
+pub(crate) fn check_alterable(table: &Table, action: &AlterAction, only: bool) -> SqlResult<()> {
+    if changed_column(action).and_then(|name| table.position(name)).is_none() {
+        return Ok(());
+    }
+
     let change = match action {
         AlterAction::AlterColumn(_, ColumnAction::SetIdentity(_)) => "change identity column",
         AlterAction::AlterColumn(_, ColumnAction::DropIdentity { .. }) => "drop identity from a column",
@@ -49,7 +43,7 @@ pub(crate) fn check_alterable(
     let refusal =
         |subject: &str| SqlError::new(SqlState::INVALID_TABLE_DEFINITION, format!("cannot {change} of {subject}"));
     match &table.family {
-        family if family.partition.is_some() && !is_own => Err(refusal("a partition")),
+        family if family.partition.is_some() => Err(refusal("a partition")),
         family if family.partitioned_by.is_some() && only => {
             Err(refusal("only the partitioned table").with_hint("Do not specify the ONLY keyword."))
         }
@@ -65,16 +59,9 @@ pub(crate) fn check_attachable(table: &TableDescriptor) -> SqlResult<()> {
         .with_detail("The new partition may not contain an identity column."))
 }
 
-/// Gives the table `first` and its partitions the identity columns of `parent`. Does nothing while the cluster has
-/// nodes that would take the sequence for a partition's own. Fails with 0A000 if such a column has its own default.
-pub(crate) async fn inherit(gateway: &Gateway, pending: &mut PendingDdl, parent: &Table, first: u32) -> SqlResult<()> {
-    if parent.columns.iter().all(|column| column.identity.is_none()) {
-        return Ok(());
-    }
-    match gateway.check_cluster_version(&[Feature::Postgres18]).await {
-        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => return Ok(()),
-        checked => checked?,
-    }
+/// Gives the table `first` and its partitions the identity columns of `parent`. Fails with 0A000 if such a column has
+/// its own default.
+pub(crate) fn inherit(pending: &mut PendingDdl, parent: &Table, first: u32) -> SqlResult<()> {
     for column in parent.columns.iter().filter(|column| column.identity.is_some()) {
         check_no_own_default(&pending.catalog, column, first)?;
         copy(pending, column, first)?;
@@ -95,19 +82,9 @@ fn check_no_own_default(catalog: &CatalogSnapshot, column: &ColumnDescriptor, fi
 }
 
 /// Passes on to the partitions of a table what a subcommand has done to the identity of the column `name`.
-pub(crate) async fn follow(
-    gateway: &Gateway,
-    pending: &mut PendingDdl,
-    table: u32,
-    name: &str,
-    is_new_column: bool,
-) -> SqlResult<()> {
+pub(crate) fn follow(pending: &mut PendingDdl, table: u32, name: &str) -> SqlResult<()> {
     let table = current_table(pending, table)?;
     let column = &table.columns[table.place_of(name)?];
-    match gateway.check_cluster_version(&[Feature::Postgres18]).await {
-        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE && !is_new_column => return Ok(()),
-        checked => checked?,
-    }
     table.family.children.iter().try_for_each(|child| copy(pending, column, *child))
 }
 

@@ -99,7 +99,7 @@ pub async fn create(
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
         let occasion = partition_index::IndexCloneReason::NewPartition;
         Box::pin(partition_index::inherit_indexes(place, pending, table.id, parent.id, occasion)).await?;
-        identity::inherit(place.gateway, pending, parent, table.id).await?;
+        identity::inherit(pending, parent, table.id)?;
     }
     for constraint in &period_keys {
         let table = partition_index::current_table(pending, table.id)?;
@@ -501,7 +501,7 @@ pub async fn attach(
     attach_to_parents(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
     let inherited = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
     not_null::mark_local(pending, partition.id, &inherited, false)?;
-    identity::inherit(place.gateway, pending, table, partition.id).await?;
+    identity::inherit(pending, table, partition.id)?;
     crate::object::relation::check_inherited_triggers(&pending.catalog, partition.id)?;
     let occasion = partition_index::IndexCloneReason::Attach;
     Box::pin(partition_index::inherit_indexes(place, pending, partition.id, table.id, occasion)).await?;

@@ -30,18 +30,8 @@ pub async fn settle(gateway: &Gateway, before: &CatalogSnapshot, pending: &mut P
     update(gateway, pending, roots).await
 }
 
-/// Returns the referenced partitions that have no constraint at all, as in the catalog of an older release.
-pub fn missing(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
-    let referenced = catalog.tables().filter(|table| table.family.partition.is_some());
-    let lacking = referenced.filter(|table| {
-        table.partition_constraints().next().is_none()
-            && catalog.keys_on(table).iter().any(|(_, key)| key.parent != table.id)
-    });
-    lacking.map(|table| table.id).collect()
-}
-
 /// Gives the tables `roots` and their partitions exactly the constraints that the foreign keys to their ancestors need.
-pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
+async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let members =
         BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|member| member.id));

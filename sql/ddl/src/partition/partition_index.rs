@@ -18,7 +18,6 @@ use catalog::{
     oids,
 };
 use futures::future::BoxFuture;
-use proto::version::Feature;
 
 use super::DdlScope;
 use crate::{
@@ -86,14 +85,6 @@ fn nullable_key_column(table: &TableDescriptor, parent: &TableDescriptor, above:
     key.key_names().find(is_nullable).cloned()
 }
 
-/// Returns whether the cluster version allows recording the hierarchy.
-async fn can_record_links(place: DdlScope<'_>) -> SqlResult<bool> {
-    match place.gateway.check_cluster_version(&[Feature::ExtendedObjects]).await {
-        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => Ok(false),
-        checked => checked.map(|()| true),
-    }
-}
-
 pub(crate) fn update_descriptor(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
     let mut new = foreign_key::next(table);
     change(&mut new);
@@ -106,11 +97,8 @@ pub(crate) fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32
     });
 }
 
-/// Records one more link, if the partition records any. `is_copy` says that its index was made for the parent's.
+/// Records one more link of a partition. `is_copy` says that its index was made for the parent's.
 pub(crate) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink, is_copy: bool) {
-    if table.stored_index_links().is_none() {
-        return;
-    }
     let mut links = index_links(&pending.catalog, table);
     links.push(link);
     update_descriptor(pending, table, |new| {
@@ -162,19 +150,12 @@ pub(crate) fn propagate_new_indexes<'a>(
                 new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None)
             });
         }
-        let is_recorded = can_record_links(place).await?;
         let mut incomplete = Vec::new();
         for id in before.family.children.clone() {
-            let partition = current_table(pending, id)?;
-            if is_recorded && partition.stored_index_links().is_none() {
-                let mut links = index_links(&pending.catalog, &partition);
-                links.retain(|link| !added.contains(&link.above));
-                update_descriptor(pending, &partition, |new| new.store_index_links(&links));
-            }
             for above in added.clone() {
                 let is_valid = !only
                     && attach_or_create_index(place, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
-                if !is_valid && is_recorded && !incomplete.contains(&above) {
+                if !is_valid && !incomplete.contains(&above) {
                     incomplete.push(above);
                 }
             }
@@ -195,10 +176,9 @@ pub(crate) async fn inherit_indexes(
     parent: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<()> {
-    if can_record_links(place).await? {
-        let partition = current_table(pending, table)?;
-        update_descriptor(pending, &partition, |new| new.store_index_links(&[]));
-    }
+    let partition = current_table(pending, table)?;
+    update_descriptor(pending, &partition, |new| new.store_index_links(&[]));
+
     let indexes = current_table(pending, parent)?.index_ids();
     for above in indexes {
         attach_or_create_index(place, pending, table, parent, above, occasion).await?;

@@ -363,9 +363,6 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
         let column = &table.columns[table.place_of(name)?];
         if column.is_virtual {
             return refusal(SqlState::INVALID_COLUMN_REFERENCE, "cannot use virtual generated");
-        } else if column.generated.is_some() && pg::dialect::is_postgres15() {
-            // An older node would leave the column out.
-            return refusal(SqlState::INVALID_COLUMN_REFERENCE, "cannot use generated");
         } else if ids.contains(&column.id) {
             return refusal(SqlState::DUPLICATE_OBJECT, "duplicate");
         }

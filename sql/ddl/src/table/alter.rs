@@ -484,7 +484,6 @@ fn set_missing_value(table: &mut TableDescriptor, at: usize, value: &Datum) {
 fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &analyzer::ddl::Hint) -> SqlResult<()> {
     if let analyzer::ddl::Hint::Unlogged(unlogged) = hint
         && table.family.partitioned_by.is_some()
-        && !pg::dialect::is_postgres15()
     {
         let action = if *unlogged { "SET UNLOGGED" } else { "SET LOGGED" };
         let message = format!("ALTER action {action} cannot be performed on relation \"{}\"", table.name);

@@ -342,7 +342,7 @@ async fn change_with_children(
         Box::pin(not_null::add_for_primary_key(altering, pending, table, constraint)).await?;
     }
     let table = &current_table(pending, table.id)?;
-    identity::check_alterable(&pending.catalog, table, action, altering.only)?;
+    identity::check_alterable(table, action, altering.only)?;
     if altering.only {
         inheritance::check_only(table, action)?;
         inheritance::leave_to_children(pending, table, action);
@@ -381,14 +381,13 @@ async fn change_with_children(
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }
     }
-    let is_new_column = matches!(action, AlterAction::AddColumn { .. });
     if let AlterAction::AddColumn { column, .. } = action {
         Box::pin(not_null::pass_down(altering, pending, &before, table.id, &column.name)).await?;
     }
     if let Some(name) = identity::changed_column(action).filter(|_| table.family.partitioned_by.is_some())
         && members.len() > 1
     {
-        identity::follow(altering.gateway, pending, table.id, name, is_new_column).await?;
+        identity::follow(pending, table.id, name)?;
     }
     partition::check_keys(pending, table.id).map(|()| notices)
 }

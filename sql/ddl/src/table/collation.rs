@@ -66,7 +66,6 @@ pub fn set(
     );
     let column = &mut table.columns[at];
     column.collator = found.and_then(|collation| collation.collator).filter(|_| column_type.has_collated_keys());
-    column.has_legacy_keys &= column.collator.is_none();
     Ok(())
 }
 

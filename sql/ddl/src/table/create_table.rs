@@ -64,7 +64,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
     if create.partition_key.is_some() {
-        if create.unlogged && !pg::dialect::is_postgres15() {
+        if create.unlogged {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "partitioned tables cannot be unlogged"));
         }
         super::hint::check_partitioned_parameters(&create.parameters)?;

@@ -63,7 +63,7 @@ pub struct SessionAdvisoryLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
     session: SessionRef,
-    /// The [`catalog::database::Database::advisory_namespace`] of the session's database.
+    /// The id of the session's database. Each database has its own advisory locks.
     namespace: u32,
     injected_bug: PlantedSlot,
     paired_txns: PairedTxns,

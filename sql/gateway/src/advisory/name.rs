@@ -4,7 +4,7 @@
 //!   key   keyspace ‖ table ‖ index ‖ form u8 ‖ value u64 BE ‖ namespace u32 BE       no namespace for `postgres`
 //! ```
 //!
-//! The namespace is [`catalog::database::Database::advisory_namespace`].
+//! The namespace is the id of the session's database.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix};

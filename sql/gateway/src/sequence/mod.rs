@@ -120,8 +120,8 @@ impl Pools {
     /// Returns `count` values, for a statement that needs at least `expected_count` from now on.
     async fn take(&self, sequence: &Sequence, count: usize, expected_count: u64) -> SqlResult<Vec<i64>> {
         let mut values = Vec::with_capacity(count);
-        // Waiting for another session's request would cost a second round trip. Only transactions are worth sharing.
-        if sequence.options.cache == 1 && self.client.leaders_serve_sequences() {
+        // Waiting for another session's request would cost a second round trip.
+        if sequence.options.cache == 1 {
             while values.len() < count {
                 values.extend(store::draw(&self.client, sequence, (count - values.len()) as u64).await?.block.values());
             }

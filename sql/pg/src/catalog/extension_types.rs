@@ -184,7 +184,7 @@ pub(super) fn memberships(catalog: &(impl Catalog + ?Sized), operator: u32) -> V
     like.iter().flat_map(|like| builtin::memberships(like.oid)).map(|row| FamilyOperator { operator, ..*row }).collect()
 }
 
-/// Returns the function that `pg_operator` lists for an operator. An extension from release 0.1 lacks its own.
+/// Returns the function that `pg_operator` lists for an operator. That is the extension's own, if it has one.
 pub fn listed_function(catalog: &dyn Catalog, operator: &Operator) -> u32 {
     let own = owner(catalog, operator.oid).and_then(|(row, position)| {
         let candidates = catalog.functions_named(row.namespace, &signatures(&row).get(position)?.1);

@@ -35,7 +35,7 @@ pub use letters::LetterRules;
 pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
 
-pub use self::predefined::{names_later_collation, names_locale};
+pub use self::predefined::names_locale;
 
 /// `pg_collation.oid` of "default", the collation of the database.
 pub const DEFAULT: u32 = 100;

@@ -16,23 +16,12 @@ const TAGS: &str = "\
     fr-BE fr-CA fr-CH fr-FR he-IL hu-HU it-IT ja-JP ko-KR nb-NO nl-BE nl-NL pl-PL pt-BR pt-PT ro-RO ru-RU sv-SE tr-TR \
     uk-UA vi-VN zh-CN zh-TW zh-Hans zh-Hant";
 
-/// The oid, name, provider and locale of the collations that came with cluster version 4.
-const LATER: [(u32, &str, LocaleProvider, &str); 3] = [
+/// The oid, name, provider and locale of the collations whose oids PostgreSQL fixes, besides "C" and "POSIX".
+const FIXED: [(u32, &str, LocaleProvider, &str); 3] = [
     (811, "pg_c_utf8", LocaleProvider::Builtin, "C.UTF-8"),
     (963, "unicode", LocaleProvider::Icu, "und"),
     (6411, "pg_unicode_fast", LocaleProvider::Builtin, "PG_UNICODE_FAST"),
 ];
-
-/// Returns true for the oid of a predefined collation that builds before cluster version 4 lack.
-pub fn is_later(oid: u32) -> bool {
-    LATER.iter().any(|later| later.0 == oid)
-}
-
-/// Returns true if a COLLATE clause of the text names a collation for which [`is_later`] holds.
-pub fn names_later_collation(text: &str) -> bool {
-    let is_later = |name: &[String]| LATER.iter().any(|later| name == [later.1] || name == ["pg_catalog", later.1]);
-    clause_names(text).iter().any(|name| is_later(name))
-}
 
 /// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
 pub fn names_locale(text: &str) -> bool {
@@ -87,10 +76,10 @@ pub fn predefined() -> &'static [PredefinedCollation] {
         }
 
         let oids = [C, POSIX].into_iter().chain(FIRST_OID..);
-        let later = LATER
+        let fixed = FIXED
             .map(|(oid, name, provider, locale)| (oid, (name.to_owned(), CollationDefinition::new(provider, locale))));
         oids.zip(all)
-            .chain(later)
+            .chain(fixed)
             .map(|(oid, (name, definition))| PredefinedCollation { oid, name, definition })
             .collect()
     });

@@ -13,7 +13,6 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
 use rupg_types::{NumericSign, Record, UNIX_TO_POSTGRES_USECS, Value, oid};
 
-use super::version::pg15;
 use crate::{
     catalog,
     kernel::{
@@ -153,7 +152,7 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
 
 /// Calls the input function of a type, for a cast through text.
 pub(crate) fn parse_input(type_oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
-    forms::input(type_oid, &pg15::adapt_input_text(type_oid, text)?, -1, session)
+    forms::input(type_oid, text, -1, session)
 }
 
 /// Casts text to the call's result type, and checks the domains within it.

@@ -2,5 +2,5 @@
 
 pub(crate) mod kernels;
 pub(crate) mod numeric;
+pub mod pg19;
 pub(crate) mod text_search;
-pub mod version;

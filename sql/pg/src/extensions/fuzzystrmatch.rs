@@ -10,8 +10,6 @@ pub(super) const EXTENSION: Extension = Extension {
     version: "1.2",
     comment: "determine similarities and distance between strings",
     script: include_str!("fuzzystrmatch.sql"),
-    additions: "CREATE FUNCTION daitch_mokotoff(text) RETURNS text[] LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE \
-                AS '$libdir/fuzzystrmatch';",
     functions: &[
         ("levenshtein", |_, arguments| levenshtein(arguments, [1; 3], None)),
         ("levenshtein_with_costs", |_, arguments| levenshtein(arguments, edit_costs(arguments), None)),

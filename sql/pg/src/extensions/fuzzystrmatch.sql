@@ -8,3 +8,4 @@ CREATE FUNCTION text_soundex(text) RETURNS text LANGUAGE c IMMUTABLE STRICT PARA
 CREATE FUNCTION difference(text, text) RETURNS integer LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/fuzzystrmatch';
 CREATE FUNCTION dmetaphone(text) RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/fuzzystrmatch';
 CREATE FUNCTION dmetaphone_alt(text) RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/fuzzystrmatch';
+CREATE FUNCTION daitch_mokotoff(text) RETURNS text[] LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/fuzzystrmatch';

@@ -16,8 +16,7 @@ pub(super) const EXTENSION: Extension = Extension {
     name: "ltree",
     version: "1.3",
     comment: "data type for hierarchical tree-like structures",
-    script: include_str!("ltree.sql"),
-    additions: include_str!("ltree/hash.sql"),
+    script: concat!(include_str!("ltree.sql"), include_str!("ltree/hash.sql")),
     types: &[
         base_type("ltree", input, |bytes| input(receive_text(bytes)?)),
         base_type("lquery", lquery::input, |bytes| lquery::input(receive_text(bytes)?)),

@@ -66,8 +66,6 @@ pub struct Extension {
     /// The extension that must be installed first.
     pub requires: Option<&'static str>,
     script: &'static str,
-    /// The rest of the script, which is left out until the cluster has version 4. ALTER EXTENSION … UPDATE adds it.
-    additions: &'static str,
     functions: &'static [(&'static str, NativeFunction)],
     distances: &'static [(&'static str, Distance)],
     types: &'static [BaseType],
@@ -121,7 +119,6 @@ impl Extension {
         comment: "",
         requires: None,
         script: "",
-        additions: "",
         functions: &[],
         distances: &[],
         types: &[],
@@ -131,11 +128,6 @@ impl Extension {
 
     /// Returns the parsed statements of the extension's installation script.
     pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
-        parse(&[self.script, self.additions].concat())
-    }
-
-    /// Returns those of the [`Extension::statements`] that a cluster below version 4 can run.
-    pub fn statements_before_version_4(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
     }
 }
@@ -281,7 +273,7 @@ fn native_function(function: u32) -> Option<Arc<Function>> {
 pub fn symbol(function: u32) -> Option<&'static str> {
     /// The symbols of the scripts are few, so each is kept for good. A superuser can name others, which get none.
     static SYMBOLS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
-        let scripts = ALL.iter().flat_map(|extension| [extension.script, extension.additions]).chain([pg_cron::SCRIPT]);
+        let scripts = ALL.iter().map(|extension| extension.script).chain([pg_cron::SCRIPT]);
         let words = scripts.flat_map(|script| script.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_'));
         words.chain(base_type::runtime::FUNCTIONS.map(|(symbol, _)| symbol)).collect()
     });
@@ -382,7 +374,7 @@ mod tests {
     fn scripts_name_the_functions_that_there_are() {
         for extension in &ALL {
             extension.statements().unwrap();
-            let script = [extension.script, extension.additions].concat();
+            let script = extension.script;
             for (symbol, _) in extension.functions {
                 let is_declared =
                     [format!("'{symbol}'"), format!("FUNCTION {symbol}(")].iter().any(|use_| script.contains(use_));

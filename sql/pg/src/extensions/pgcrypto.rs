@@ -27,7 +27,6 @@ pub(super) const EXTENSION: Extension = Extension {
     version: "1.4",
     comment: "cryptographic functions",
     script: include_str!("pgcrypto.sql"),
-    additions: "CREATE FUNCTION fips_mode() RETURNS boolean LANGUAGE c STRICT PARALLEL SAFE AS '$libdir/pgcrypto';",
     functions: &[
         ("pg_digest", |_, arguments| {
             digest(bytes_argument(arguments, 0), text_argument(arguments, 1)).map(Value::Bytea)

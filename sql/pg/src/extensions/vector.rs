@@ -51,8 +51,7 @@ pub(super) const EXTENSION: Extension = Extension {
     name: "vector",
     version: "0.8.1",
     comment: "vector data type and ivfflat and hnsw access methods",
-    script: include_str!("vector.sql"),
-    additions: include_str!("vector/sparse.sql"),
+    script: concat!(include_str!("vector.sql"), include_str!("vector/sparse.sql")),
     requires: None,
     types: &[vector_type!(Single), vector_type!(Half), sparse::TYPE],
     distances: &[

@@ -20,14 +20,8 @@ use crate::{
         self, Catalog,
         builtin::{OidCache, own_rows},
     },
-    compat::{
-        kernels, numeric, text_search,
-        version::{
-            differences::{NUMBER_TYPES, may_contain},
-            pg15, pg19,
-        },
-    },
-    dialect, extensions,
+    compat::{kernels, numeric, pg19, text_search},
+    extensions,
     functions::{
         bivariate, check_table,
         collations::{self, CharacterRules},
@@ -58,8 +52,6 @@ enum Implementation {
     /// Runs a function for the arguments that the rupg library gets wrong. If that function returns `None`, the rupg
     /// library's implementation is used.
     Partial(fn(&[Value]) -> Result<Option<Value>>),
-    /// Like `Partial`, but only under the dialect of PostgreSQL 15.
-    Pg15(pg15::OlderResult),
     /// Lower-cases the text arguments and then calls the rupg library's implementation, whose own case folding handles
     /// only ASCII letters.
     Caseless,
@@ -213,7 +205,6 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::implementation(function).map(Implementation::Called))
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
-        .or_else(|| pg15::older_result(function).map(Implementation::Pg15))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
@@ -380,6 +371,23 @@ pub fn function_row(function: u32) -> Option<Arc<catalog::Function>> {
     catalog::function(replaced.map_or(function, |row| row.oid))
 }
 
+/// Returns whether the type is an exact number, an interval, a row type, or an array, range or domain of such a type. A
+/// cast from text to it is a call of [`kernels::cast_from_text`], which checks the domains within the value.
+fn may_contain_number(type_oid: u32) -> bool {
+    use rupg_types::oid::{INT2, INT4, INT8, INTERVAL, NUMERIC};
+
+    let Some(row) = catalog::type_of(type_oid) else { return false };
+    let parts = [
+        Some(row.element),
+        row.multirange_of(),
+        row.range().map(|range| range.subtype),
+        row.domain().map(|domain| domain.base),
+    ];
+    [INT2, INT4, INT8, NUMERIC, OID, INTERVAL].contains(&type_oid)
+        || row.is_row()
+        || parts.into_iter().flatten().any(|part| part != 0 && may_contain_number(part))
+}
+
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
@@ -389,7 +397,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
 
         if let ExprKind::CoerceViaIo(value, _) = &expr.kind
             && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
-            && (may_contain(expr.ty, &NUMBER_TYPES) || may_contain(expr.ty, &[rupg_types::oid::INTERVAL]))
+            && may_contain_number(expr.ty)
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
@@ -538,8 +546,7 @@ pub(crate) fn call(
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments),
-        Some(Implementation::Pg15(_)) if !dialect::is_postgres15() => newer()?,
-        Some(Implementation::Partial(run) | Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Implementation::Partial(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
             around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
             return unchanged();
@@ -579,7 +586,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::SessionSet(_)
         | Implementation::SessionRecords
         | Implementation::Partial(_)
-        | Implementation::Pg15(_)
         | Implementation::Caseless
         | Implementation::Regex
         | Implementation::TextSearch
@@ -644,10 +650,10 @@ fn get_acl(arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
     Ok(around.host.rows("pg_get_acl", arguments)?.concat().pop().unwrap_or(Value::Null))
 }
 
-/// Checks the arguments of `width_bucket`, and computes it under the dialect of PostgreSQL 15.
+/// Checks the arguments of `width_bucket`, and leaves its result to the rupg library.
 fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     pg19::check_bucket_arguments(arguments)?;
-    if dialect::is_postgres15() { pg15::width_bucket(arguments) } else { Ok(None) }
+    Ok(None)
 }
 
 /// Implements `unnest` for an array of rows.

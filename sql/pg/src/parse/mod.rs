@@ -4,7 +4,6 @@ pub(crate) mod back_references;
 pub mod control;
 pub mod copy;
 pub mod cursor;
-pub mod dialect;
 pub mod explain;
 pub mod inner;
 

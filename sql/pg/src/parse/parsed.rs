@@ -10,7 +10,6 @@ use rupg_sql::{
 };
 
 use super::nesting::check_depth;
-use crate::{dialect::keywords, parse::tokens::Edits};
 
 pub use crate::node::WriteKind;
 
@@ -23,9 +22,6 @@ pub struct ParsedStatement {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
-    /// The quotes that the dialect of PostgreSQL 15 has inserted around newer [`keywords`] before parsing. They are
-    /// needed to map error positions back to the original text.
-    pub(crate) quoting_edits: Option<Arc<Edits>>,
 }
 
 /// The category of a statement.
@@ -63,37 +59,15 @@ pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
     if name.setof { Err(invalid()) } else { Ok(name) }
 }
 
+/// The hint that only the grammar of PostgreSQL 19 gives.
+const LATER_HINT: &str = "Try the COPY (SELECT ... WHERE ...) TO variant.";
+
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes, and
 /// with 54001 if the text is nested too deeply.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     PARSES.set(PARSES.get() + 1);
     check_depth(text)?;
 
-    let quotes = keywords::quoting_edits(text);
-    let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
-    let quotes = Arc::new(quotes);
-    let statements = parse_verbatim(&quoted).map_err(|error| quotes.map_error_position(error))?;
-    Ok(statements
-        .into_iter()
-        .map(|parsed| ParsedStatement { quoting_edits: Some(Arc::clone(&quotes)), ..parsed })
-        .collect())
-}
-
-/// Returns whether PostgreSQL's grammar reads `text` as a single statement with the same tree as `parsed`.
-pub fn has_same_tree(parsed: &ParsedStatement, text: &str) -> bool {
-    if check_depth(text).is_err() {
-        return false;
-    }
-
-    let Ok((statements, _)) = rupg_sql::parse(text) else { return false };
-    let [Some(Node::RawStmt(raw))] = &statements[..] else { return false };
-    raw.stmt.as_ref().is_some_and(|node| node.equal(&parsed.node))
-}
-
-/// The hint that only the grammar of PostgreSQL 19 gives.
-const LATER_HINT: &str = "Try the COPY (SELECT ... WHERE ...) TO variant.";
-
-fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
     let (list, _notices) = rupg_sql::parse(text).map_err(|mut error| {
         let at = error.location;
         error.hint = error.hint.filter(|hint| *hint != LATER_HINT);
@@ -109,10 +83,21 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
             Ok(length) => (start + length).min(text.len()),
         };
         if let Some(node) = raw.stmt {
-            statements.push(ParsedStatement { node, text: Arc::clone(&text), range: start..end, quoting_edits: None });
+            statements.push(ParsedStatement { node, text: Arc::clone(&text), range: start..end });
         }
     }
     Ok(statements)
+}
+
+/// Returns whether PostgreSQL's grammar reads `text` as a single statement with the same tree as `parsed`.
+pub fn has_same_tree(parsed: &ParsedStatement, text: &str) -> bool {
+    if check_depth(text).is_err() {
+        return false;
+    }
+
+    let Ok((statements, _)) = rupg_sql::parse(text) else { return false };
+    let [Some(Node::RawStmt(raw))] = &statements[..] else { return false };
+    raw.stmt.as_ref().is_some_and(|node| node.equal(&parsed.node))
 }
 
 impl ParsedStatement {
@@ -122,17 +107,9 @@ impl ParsedStatement {
     }
 
     /// Returns a statement whose tree is `node`, which is built from parts of this one. Its locations refer to the same
-    /// [`ParsedStatement::source`], and the positions of its errors stay there.
+    /// [`ParsedStatement::source`].
     pub fn with_node(self, node: Node) -> Self {
-        ParsedStatement { node, quoting_edits: None, ..self }
-    }
-
-    /// Moves the position of an error from [`ParsedStatement::source`] to the text that was given to [`parse`].
-    pub fn locate(&self, error: Error) -> Error {
-        match &self.quoting_edits {
-            Some(quotes) => quotes.map_error_position(error),
-            None => error,
-        }
+        ParsedStatement { node, ..self }
     }
 
     /// The statement's own text.
@@ -142,7 +119,7 @@ impl ParsedStatement {
 
     /// Returns whether the locations in the parse tree refer to exactly this text.
     pub fn is_parsed_from(&self, text: &str) -> bool {
-        self.quoting_edits.is_none() && *self.text == *text
+        *self.text == *text
     }
 
     /// Returns the whole SQL text that the parse tree's locations refer to, and the byte range of this statement within

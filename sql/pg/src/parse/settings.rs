@@ -77,11 +77,7 @@ impl Assignment {
         if set.args.len() > 1 && !is_list() {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument")));
         }
-        Self::from_stored_node(set)
-    }
 
-    /// Like [`Self::from_node`], but takes several values for any setting, as in a function that release 0.1.0 has stored.
-    pub fn from_stored_node(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }

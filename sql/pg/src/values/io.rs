@@ -13,7 +13,6 @@ use crate::{
         Catalog,
         types::{self, below_domains},
     },
-    compat::version::pg15,
     extensions::base_type::forms,
     functions::domains,
     kernel::{self, register_type},
@@ -28,13 +27,12 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
 
 /// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
-    kernel::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
+    kernel::input(oid, text, type_mod, &Runtime::for_type(session_snapshot, oid))
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
 /// `uuid`.
 pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
-    let text = &*pg15::adapt_input_text(type_oid, text)?;
     let value = match type_oid {
         oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
         oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),

@@ -85,8 +85,6 @@ pub trait Host {
     fn check_interrupts(&self) -> Result<(), Self::Error>;
     /// Returns the oid of the running function; 0 for the code of DO.
     fn routine_oid(&self) -> u32;
-    /// Returns whether a bound cursor's variable starts with its own name, as in PostgreSQL 15, and not with NULL.
-    fn names_bound_cursors(&self) -> bool;
     /// Returns the setting `plpgsql.check_asserts`.
     fn checks_assertions(&self) -> bool;
     /// Returns what the extra check with this name does; `None` if it is off.

@@ -115,12 +115,9 @@ impl<H: Host> Interpreter<'_, H> {
             let variable = &program.variables[id];
             let target = Target::whole_variable(id);
             self.set_position(variable.line, "during statement block local variable initialization");
-            match (&variable.default, &variable.cursor) {
-                (Some(default), _) => self.host.assign_expression(&target, default)?,
-                (None, Some(_)) if self.host.names_bound_cursors() => {
-                    self.host.set(id, Constant::Text(variable.name.clone()));
-                }
-                (None, _) => self.host.assign(&target, H::constant(Constant::Null))?,
+            match &variable.default {
+                Some(default) => self.host.assign_expression(&target, default)?,
+                None => self.host.assign(&target, H::constant(Constant::Null))?,
             }
         }
 

@@ -55,9 +55,6 @@ impl Parser<'_> {
             let start = self.position;
             let mut position = number;
             if self.is_name(start) && matches!(self.keyword(start + 1), ":=" | "=>") {
-                if self.keyword(start + 1) == "=>" {
-                    self.resolver.check_newer_syntax("=> in a cursor's arguments")?;
-                }
                 let name = self.name()?;
                 let unknown = || refuse(self, start, format!("{cursor} has no argument named \"{name}\""));
                 position = names.iter().position(|candidate| candidate == name).ok_or_else(unknown)?;

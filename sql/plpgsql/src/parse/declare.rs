@@ -208,7 +208,6 @@ impl<'a> Parser<'a> {
         if !is_array {
             return Ok(element);
         }
-        self.resolver.check_newer_syntax("an array of %TYPE or %ROWTYPE")?;
         self.resolver.array_type(element)
     }
 

@@ -74,8 +74,6 @@ pub trait Resolver {
     /// Returns the array type of `element`, with its modifier and collation. An array is its own array type. Fails if
     /// there is none.
     fn array_type(&self, element: Type) -> std::result::Result<Type, Report>;
-    /// Fails while the cluster follows PostgreSQL 15, which lacks the syntax `feature`.
-    fn check_newer_syntax(&self, feature: &str) -> std::result::Result<(), Report>;
     /// Fails unless the variable `name` may have this type.
     fn check_variable(&self, name: &str, data_type: Type) -> std::result::Result<(), Report>;
     /// Returns the oid of the collation with this dotted name. Fails if there is none, or if the type has no collations.

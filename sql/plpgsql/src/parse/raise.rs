@@ -127,9 +127,6 @@ impl Parser<'_> {
             let choice = self.parse_one_of(&DIAGNOSTICS);
             let (keyword, item) =
                 choice.ok_or_else(|| self.error_near(self.position, "unrecognized GET DIAGNOSTICS item"))?;
-            if matches!(item, Diagnostic::RoutineOid) {
-                self.resolver.check_newer_syntax("PG_ROUTINE_OID")?;
-            }
 
             let area = match (item, is_stacked) {
                 (Diagnostic::RowCount | Diagnostic::RoutineOid, true) => "STACKED",

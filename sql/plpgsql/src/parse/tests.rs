@@ -12,9 +12,6 @@ impl Resolver for AnyType {
     fn array_type(&self, element: Type) -> Result<Type> {
         Ok(element)
     }
-    fn check_newer_syntax(&self, _: &str) -> Result<()> {
-        Ok(())
-    }
     fn check_variable(&self, _: &str, _: Type) -> Result<()> {
         Ok(())
     }

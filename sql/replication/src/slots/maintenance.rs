@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use catalog::{CatalogSnapshot, LeasedCatalog, error::SqlResult, store};
 use gateway::{config::GatewayConfig, liveness::SessionList};
 use kv::Client;
-use proto::{Timestamp, version::Feature};
+use proto::Timestamp;
 
 use super::{
     holder_liveness, limits, read_all,
@@ -24,8 +24,7 @@ pub const GRACE: Duration = Duration::from_secs(30);
 pub async fn run(config: GatewayConfig, catalog: Arc<LeasedCatalog>) {
     loop {
         config.clock.sleep(PAUSE).await;
-        if config.pd.known_cluster_version().allows(Feature::LogicalReplication)
-            && catalog.holds()
+        if catalog.holds()
             && let Err(error) = maintain_slots_once(&config.client, &catalog.current()).await
         {
             tracing::debug!(%error, "replication slots were not maintained");

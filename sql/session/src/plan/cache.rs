@@ -51,7 +51,6 @@ struct CacheKey {
     types: Vec<PgType>,
     path_and_role: SearchPathAndRole,
     settings: Arc<str>,
-    is_postgres15: bool,
 }
 
 impl CacheScope<'_> {
@@ -60,8 +59,7 @@ impl CacheScope<'_> {
         (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
             let searched = self.catalog.searched().clone();
             let settings = Arc::clone(self.settings_key);
-            let is_postgres15 = pg::dialect::is_postgres15();
-            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings, is_postgres15 }
+            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings }
         })
     }
 

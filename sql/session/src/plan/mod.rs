@@ -68,8 +68,6 @@ pub struct StatementPlan {
     pub version: u64,
     /// The user that the plan was made for.
     pub actor: SessionRoles,
-    /// The [dialect](pg::dialect) in which literals were read and constants folded.
-    pub is_postgres15: bool,
     /// Types of the client's parameters.
     pub param_types: Vec<PgType>,
     /// The result's columns; `None` when it has none.
@@ -169,7 +167,6 @@ impl StatementPlan {
             kind,
             version: 0,
             actor: SessionRoles::default(),
-            is_postgres15: pg::dialect::is_postgres15(),
             param_types: Vec::new(),
             fields: None,
             tables: Vec::new(),
@@ -231,9 +228,6 @@ impl StatementPlan {
 
     /// Returns whether the plan is still valid for `catalog` and its user.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        if self.is_postgres15 != pg::dialect::is_postgres15() {
-            return false;
-        }
         (self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor)
             || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
     }

@@ -22,5 +22,4 @@ mod sorted_writes;
 mod spill;
 mod supervisor;
 mod support;
-mod upgrade;
 mod write_paths;

@@ -13,7 +13,6 @@
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
 //!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
 //!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service
-//!   flaredb.upgrade_check  a row for each definition of the database whose meaning changes with the dialect
 //! ```
 //!
 //! The rows of these views are fetched when a statement runs. They are not part of a catalog snapshot.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use catalog::{
     CatalogSnapshot, Table,
-    dialect::DialectChange,
     error::SqlError,
     name::PG_CATALOG,
     snapshot::placement::DEFAULT_REPLICAS,
@@ -15,10 +14,7 @@ use proto::{
     KeyRange, keyspace,
     wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
 };
-use table::{
-    codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part},
-    expression::Expression,
-};
+use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
 
 use super::{
     View, locks,
@@ -76,7 +72,6 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::PreparedTransactions => super::prepared::add_rows(&mut rows, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
-        View::UpgradeCheck => add_upgrade_check_rows(&mut rows, catalog),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
@@ -130,33 +125,6 @@ async fn add_session_rows(
         _ => sessions::add_activity_rows(rows, catalog, &sessions, &locks),
     }
     Ok(())
-}
-
-/// Returns the generated columns that CREATE TABLE now refuses, because of the cast to their type.
-fn mutable_generated_columns(table: &Table) -> Vec<DialectChange> {
-    let mutable = table.columns.iter().filter(|column| {
-        let expression = column.generated.as_deref().and_then(|sql| Expression::assigned(sql, table, column).ok());
-        expression.is_some_and(|expression| expression.has_mutable_cast())
-    });
-    Vec::from_iter(mutable.map(|column| DialectChange {
-        object: format!("column {} of table {}", column.name, table.shown_name()),
-        detail: "the cast to the generated column's type is not immutable, so its dump cannot be loaded",
-        blocks_upgrade: false,
-        index: None,
-    }))
-}
-
-fn add_upgrade_check_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) {
-    if !pg::dialect::is_postgres15() {
-        return;
-    }
-    for change in catalog.dialect_changes().into_iter().chain(catalog.tables().flat_map(mutable_generated_columns)) {
-        rows.push(&[
-            ("object", text(change.object)),
-            ("change", text(change.detail)),
-            ("blocks_upgrade", truth(change.blocks_upgrade)),
-        ]);
-    }
 }
 
 fn add_namespace_grant_rows(rows: &mut SystemTable, roles: &catalog::Roles) {

@@ -119,7 +119,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         Some(_) => Vec::new(),
         None => snapshot.objects().collect(),
     };
-    let mut all = Vec::from_iter(holders.iter().filter_map(|note| read_note(snapshot, note)));
+    let mut all = Vec::from_iter(holders.iter().filter_map(|note| read_note(note)));
     all.extend(holders.iter().filter_map(|holder| {
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
@@ -173,20 +173,12 @@ pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResu
 }
 
 /// Returns the COMMENT ON text and target stored in an object of kind `Note`, or `None` for any other object.
-pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description> {
-    match &note.others[..] {
-        _ if note.kind != ObjectKind::Note => None,
-        [class, oid, column, text] => {
-            let subject = Address { class: class.parse().ok()?, oid: oid.parse().ok()?, column: column.parse().ok()? };
-            Some(Description { subject, text: text.clone() })
-        }
-        // Older FlareDB versions stored the whole COMMENT statement instead of its text, so parse that statement.
-        _ => {
-            let (commented, text) = CommentTarget::of(&pg::parse(note.statements.last()?).ok()?.pop()?)?;
-            let id = *note.tables.first()?;
-            let subject =
-                catalog.by_id(id).map_or(Ok(Address::relation(oids::of(id))), |table| subject_in(table, &commented));
-            Some(Description { subject: subject.ok()?, text })
-        }
+pub fn read_note(note: &Object) -> Option<Description> {
+    if note.kind != ObjectKind::Note {
+        return None;
     }
+
+    let [class, oid, column, text] = &note.others[..] else { return None };
+    let subject = Address { class: class.parse().ok()?, oid: oid.parse().ok()?, column: column.parse().ok()? };
+    Some(Description { subject, text: text.clone() })
 }

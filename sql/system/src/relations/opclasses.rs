@@ -2,8 +2,8 @@
 
 use catalog::{CatalogSnapshot, descriptor::expression::KeyClauses, indexes::Index, types::PgType};
 
-/// Returns the oid of an index key's operator class. Release 0.1.0 accepted keys without a fitting class; for those it
-/// returns the default btree class, or else 0.
+/// Returns the oid of an index key's operator class. If the index's method has none for the key, returns the default
+/// btree class, or else 0.
 pub(crate) fn key_opclass_oid(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let oid = |(method, explicit_class)| {
         snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), explicit_class).ok()?.class)

@@ -91,10 +91,9 @@ fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::
     }
 }
 
-/// Sets `attstattarget` of the last row. It stays NULL for -1, the default, except in the dialect of PostgreSQL 15,
-/// whose pg_dump would read NULL as 0.
+/// Sets `attstattarget` of the last row. It stays NULL for -1, the default.
 fn set_statistics_target(rows: &mut SystemTable, target: i32) {
-    if target >= 0 || pg::dialect::is_postgres15() {
+    if target >= 0 {
         rows.amend(&[("attstattarget", int2(target as i16))]);
     }
 }

@@ -225,15 +225,9 @@ fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<Str
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
 }
 
-/// Returns the table's parameters as `name=value`. Omits the storage parameters that older releases accepted for a
-/// partitioned table, because a dump with them could not be restored.
+/// Returns the table's parameters as `name=value`.
 fn stored_options(table: &TableDescriptor) -> Vec<String> {
-    let is_of_ttl = |name: &str| catalog::descriptor::ttl::PARAMETERS.contains(&name);
-    let mut pairs = Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned));
-    if table.family.partitioned_by.is_some() {
-        pairs.retain(|pair| pair.split_once('=').is_some_and(|(name, _)| is_of_ttl(name)));
-    }
-    pairs
+    Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned))
 }
 
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {

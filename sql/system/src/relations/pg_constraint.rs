@@ -134,7 +134,7 @@ fn push_index_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot, ta
             ("conparentid", oid(above.map_or(0, |member| member.above.oid))),
             ("coninhcount", int2(above.is_some().into())),
             ("conislocal", truth(above.is_none())),
-            ("connoinherit", truth(!is_copy_of_key(table, name, above.is_some().into()))),
+            ("connoinherit", truth(!is_copy_of_key(table, name))),
             ("conperiod", truth(table.temporal_keys().any(|key| key.id == index))),
             ("conkey", columns),
             ("conexclop", exclusions::operators(table, id)),
@@ -157,12 +157,9 @@ fn push_index_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot, ta
     }
 }
 
-/// Returns whether the key constraint `name`, which has this many parents, was created as a copy of a partitioned
-/// table's.
-fn is_copy_of_key(table: &TableDescriptor, name: &str, parents: usize) -> bool {
-    let is_marked =
-        table.index_id(name).is_some_and(|id| table.annotation(AnnotationKind::InheritedIndex, id).is_some());
-    is_marked || (parents > 0 && table.stored_index_links().is_none())
+/// Returns whether the key constraint `name` was created as a copy of a partitioned table's.
+fn is_copy_of_key(table: &TableDescriptor, name: &str) -> bool {
+    table.index_id(name).is_some_and(|id| table.annotation(AnnotationKind::InheritedIndex, id).is_some())
 }
 
 /// Adds the constraint of `table` that references `parent`. `above` is the id of the constraint that it derives from.

@@ -14,13 +14,10 @@ use crate::{
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, "pg_statistic_ext");
-    // The pg_dump of PostgreSQL 15 would read NULL, the default target, as 0.
-    let default_target = pg::dialect::is_postgres15().then_some(-1);
     for own in user_objects::rows::<Statistics>(snapshot)? {
         let mut keys = user_objects::column_numbers(snapshot, own.relation, &own.columns);
         keys.sort_unstable();
         let expressions = (!own.expressions.is_empty()).then(|| crate::functions::expression_placeholder(own.oid));
-        let target = own.target.or(default_target);
         let kinds = array(own.kinds.iter().copied());
         table.extend(vec![row![
             own.oid,
@@ -29,7 +26,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             own.namespace,
             OWNER,
             vector(keys),
-            target,
+            own.target,
             kinds,
             expressions
         ]]);

@@ -414,9 +414,9 @@ impl IndexCodec {
 
         let column = |(at, pg_type): (usize, PgType)| {
             let key = index.keys.get(at).filter(|_| index.entries == IndexEntryKind::Values);
-            let KeyOrder { descending, nulls_first, has_key_prefix, .. } = key.map(|key| key.order).unwrap_or_default();
+            let KeyOrder { descending, nulls_first, .. } = key.map(|key| key.order).unwrap_or_default();
             let collator = key.and_then(|_| key_collator(index, at, computed.as_ref().ok()?.keys.get(at)?));
-            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix, collator })
+            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, collator })
         };
         let columns = types.into_iter().enumerate().map(column).collect();
 

@@ -53,8 +53,6 @@ pub struct KeyColumn {
     pub descending: bool,
     /// Whether NULLs sort before all values.
     pub nulls_first: bool,
-    /// Whether the column uses the key encoding of older FlareDB versions; see [`ColumnDescriptor::has_legacy_keys`].
-    pub is_legacy: bool,
     /// The order of texts, unless it is that of their bytes.
     pub collator: Option<Collator>,
 }
@@ -62,24 +60,20 @@ pub struct KeyColumn {
 impl KeyColumn {
     /// Describes the encoding of a primary key column, which is ascending and never NULL.
     pub fn primary(pg_type: PgType) -> Self {
-        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false, collator: None }
+        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, collator: None }
     }
     /// Returns the encoding of a table's column as part of a primary key: ascending and never NULL.
     pub fn of(column: &ColumnDescriptor) -> Self {
-        KeyColumn {
-            is_legacy: column.has_legacy_keys,
-            collator: column.collator,
-            ..KeyColumn::primary(column.column_type.key_type())
-        }
+        KeyColumn { collator: column.collator, ..KeyColumn::primary(column.column_type.key_type()) }
     }
     /// Whether the encoding drops a value's trailing blanks.
     pub fn trims_blanks(self) -> bool {
-        self.pg_type == PgType::Bpchar && !self.is_legacy
+        self.pg_type == PgType::Bpchar
     }
     /// Whether each encoded value is preceded by an order-preserving sort key. This applies to types without their own
-    /// `Datum` variant, except in the key format of older FlareDB versions.
+    /// `Datum` variant.
     pub fn has_prefix(self) -> bool {
-        !self.pg_type.is_known() && !self.is_legacy && self.collator.is_none()
+        !self.pg_type.is_known() && self.collator.is_none()
     }
     /// Whether texts with different bytes may have the same encoding, from which they then cannot be decoded.
     pub fn merges_texts(self) -> bool {
@@ -409,14 +403,14 @@ mod tests {
     #[test]
     fn opaque_keys_keep_their_bytes() {
         let value = Datum::Other(Bytes::from_static(b"x"));
-        for (is_legacy, expected) in [(false, &b"x\0\x01x\0\x01"[..]), (true, &b"x\0\x01"[..])] {
-            let column = KeyColumn { is_legacy, ..KeyColumn::primary(PgType::Char) };
-            assert_eq!(encoded(&value, column), expected);
-            assert_eq!(decode(&mut &*expected, column).unwrap(), value);
-            let mut rest = expected;
-            skip(&mut rest, column).unwrap();
-            assert!(rest.is_empty());
-        }
+        let column = KeyColumn::primary(PgType::Char);
+        let expected = &b"x\0\x01x\0\x01"[..];
+        assert_eq!(encoded(&value, column), expected);
+        assert_eq!(decode(&mut &*expected, column).unwrap(), value);
+
+        let mut rest = expected;
+        skip(&mut rest, column).unwrap();
+        assert!(rest.is_empty());
     }
 
     proptest! {

@@ -260,7 +260,7 @@ pub(super) fn is_decodable_from_key(column: &ColumnDescriptor) -> bool {
     let column_type = column.column_type;
     !matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
         && !KeyColumn::of(column).merges_texts()
-        && (column_type != PgType::Bpchar.plain() || column.has_legacy_keys)
+        && column_type != PgType::Bpchar.plain()
         && (!column_type.is_opaque() || pg::keys::is_bytewise(column_type.pg_type.oid()))
 }
 

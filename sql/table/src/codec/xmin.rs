@@ -10,7 +10,6 @@
 use catalog::error::SqlResult;
 use kv::Txn;
 use pg::Value;
-use proto::version::Feature;
 
 use super::row::{self, Fields, Payload, StoredValue};
 
@@ -25,11 +24,9 @@ impl Xmin {
     /// The `xmin` of a row that stores none (PostgreSQL's `FrozenTransactionId`).
     pub const FROZEN: Xmin = Xmin(2);
 
-    /// Returns the `xmin` of the rows that a transaction writes. It is [`Xmin::FROZEN`] until the upgrade that adds the
-    /// field is being finalized. So all nodes store the field before any statement may read it.
+    /// Returns the `xmin` of the rows that a transaction writes.
     pub fn of_writer(txn: &Txn) -> Self {
-        let is_stored = txn.client().pd().known_cluster_version().targets(Feature::RowVersions);
-        if is_stored { Xmin::hashed(txn.writer_id()) } else { Xmin::FROZEN }
+        Xmin::hashed(txn.writer_id())
     }
 
     /// Hashes a writer's id to a number below 2^31, because some clients send it back as an `integer`.

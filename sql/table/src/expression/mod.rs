@@ -298,11 +298,6 @@ impl Expression {
         self.volatility == Volatility::Immutable
     }
 
-    /// Whether the assignment cast to the expression's column is not IMMUTABLE.
-    pub fn has_mutable_cast(&self) -> bool {
-        tree::has_mutable_implicit_cast(self.scalar.expr())
-    }
-
     /// Returns the positions of the columns that the expression reads. A virtual column counts as those that it reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         self.input_columns.iter().map(|(at, _)| *at)

@@ -51,8 +51,6 @@ struct SpecColumn {
     nullable: bool,
     #[prost(bytes = "bytes", optional, tag = "6")]
     missing_value: Option<Bytes>,
-    #[prost(bool, tag = "7")]
-    has_key_prefix: bool,
     #[prost(string, optional, tag = "40")]
     collator: Option<String>,
 }
@@ -78,7 +76,6 @@ impl ScanSpec {
             name: column.name.clone(),
             nullable: column.nullable,
             missing_value: column.missing.clone(),
-            has_key_prefix: !column.has_legacy_keys,
             collator: column.collator.map(Collator::stored),
         };
 
@@ -106,7 +103,6 @@ impl ScanSpec {
             Ok(ColumnDescriptor {
                 nullable: column.nullable,
                 missing: column.missing_value,
-                has_legacy_keys: !column.has_key_prefix,
                 collator: column
                     .collator
                     .as_deref()

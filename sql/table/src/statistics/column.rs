@@ -13,17 +13,16 @@ use catalog::{
     error::{SqlError, SqlResult},
     indexes::{self, Index},
     name::quoted,
-    store::{self, COLUMN_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
+    store::{self, COLUMN_STATISTICS, statistics_key},
     types::{Datum, values},
 };
-use kv::{Client, SortedRun, Txn};
+use kv::{Client, Txn};
 use pg::{Value, collation::Collator};
 use prost::Message;
-use proto::version::Feature;
 
 use super::{
     analysis::RowSample,
-    distribution::{DEFAULT_TARGET, Distribution, element_type, is_text_array},
+    distribution::{Distribution, element_type, is_text_array},
     object::{adapt_to_type, average_width, column_target, rank_values},
     sample::{ColumnSummary, Summary},
 };
@@ -264,29 +263,17 @@ fn valid_records(stored: &[u8], table: &Table) -> SqlResult<Vec<ColumnRecord>> {
     Ok(columns)
 }
 
-/// Returns the records of a table. An analysis below cluster version 3 stores none, so the columns of such a table are
-/// described from its stored sample.
+/// Returns the records of a table; none if it has never been analysed.
 pub async fn read(client: &Client, table: &Table) -> SqlResult<Vec<ColumnRecord>> {
-    let keys = [COLUMN_STATISTICS, SUMMARIES].map(|index| statistics_key(index, table.storage_id));
+    let key = statistics_key(COLUMN_STATISTICS, table.storage_id);
     let txn = client.begin().await?;
-    let stored = txn.get_many(&keys).await?;
-    let summary: Summary = match &stored[..] {
-        [Some(records), _] => return valid_records(records, table),
-        [None, Some(summary)] => record::record_of(summary)?,
-        _ => return Ok(Vec::new()),
-    };
-    let stored = txn.get_many(&[statistics_key(SAMPLES, table.storage_id)]).await?;
-    let [Some(rows)] = &stored[..] else { return Ok(Vec::new()) };
-    let rows = SortedRun::parse(rows.clone()).map_err(store::corrupt)?;
-    let Some(sample) = RowSample::of_stored(table, &[(table, &summary, &rows)])? else { return Ok(Vec::new()) };
-    Ok(compute_column_stats(table, &sample, Some(&summary), &[], summary.target.unwrap_or(DEFAULT_TARGET)))
+    let stored = txn.get_many(&[key]).await?;
+    let [Some(records)] = &stored[..] else { return Ok(Vec::new()) };
+    valid_records(records, table)
 }
 
 /// Writes `columns` in `txn`. The table's other records stay.
 pub(super) async fn write_records(txn: &Txn, table: &Table, mut columns: Vec<ColumnRecord>) -> SqlResult<()> {
-    if !txn.client().pd().known_cluster_version().allows(Feature::ExtendedObjects) {
-        return Ok(());
-    }
     let key = statistics_key(COLUMN_STATISTICS, table.storage_id);
     let stored = txn.get_many(std::slice::from_ref(&key)).await?;
     if let [Some(stored)] = &stored[..] {

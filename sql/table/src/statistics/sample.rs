@@ -36,7 +36,7 @@ pub struct Summary {
     /// The estimates for each column, by column id.
     #[prost(btree_map = "uint32, message", tag = "3")]
     pub columns: std::collections::BTreeMap<u32, ColumnSummary>,
-    /// When the analysis finished, in microseconds since 1970 UTC. 0 in records of older FlareDB versions.
+    /// When the analysis finished, in microseconds since 1970 UTC.
     #[prost(uint64, tag = "4")]
     pub analysed_us: u64,
     /// Whether the analysis was automatic rather than requested by ANALYZE.
@@ -45,7 +45,7 @@ pub struct Summary {
     /// The ids of the table's statistics objects, under which their data is stored.
     #[prost(uint32, repeated, tag = "6")]
     pub objects: Vec<u32>,
-    /// The value of `default_statistics_target`. `None` in records of older FlareDB versions.
+    /// The value of `default_statistics_target`.
     #[prost(uint32, optional, tag = "7")]
     pub target: Option<u32>,
     /// The number of rows that a VACUUM has counted after the analysis. The planner does not use it.

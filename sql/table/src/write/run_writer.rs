@@ -141,10 +141,9 @@ pub struct RunWriter {
 }
 
 impl RunWriter {
-    /// Returns `None` if the table or the cluster version needs the ordinary way. `txn` must have no unverified
+    /// Returns `None` if the table or the transaction needs the ordinary way. `txn` must have no unverified
     /// [`super::PendingKeys`].
     pub fn new(txn: &Txn, target: Arc<Target>, locking: &RowLocking, space: &SpillSpace) -> Option<RunWriter> {
-        txn.client().min_run_keys()?;
         let is_plain = |index: &IndexCodec| index.descriptor.public && index.exclusion().is_none();
         let is_declined = txn.is_speculating() || target.is_recorded(txn) || target.table.has_opaque_unique_keys();
         if is_declined || target.table.has_deferrable_index() || !target.indexes.iter().all(is_plain) {

@@ -51,7 +51,7 @@ impl SequenceWorkload {
         let request =
             SequenceRequest { key: key(sequence, b"sequence"), definition: Some(SERIAL), count, give_back: None };
         let answer = client.call_sequence(request.clone()).await.map_err(|error| error.to_string())?;
-        let answer = answer.ok_or("the node does not know the cluster version yet")?;
+        let answer = answer.ok_or("the leader says that the sequence's key was deleted")?;
         for value in (unused..count).map(|rest| answer.last_value - rest.cast_signed()) {
             let mut state = self.0.lock();
             if !state.values[sequence].insert(value) {

@@ -91,7 +91,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("ttl", &["kv", "pg", "catalog", "table", "gateway", "replication", "session"]),
     ("cron", &["kv", "pg", "catalog", "gateway", "session"]),
-    ("backup", &["proto", "kv", "pg", "catalog", "table", "interchange", "gateway", "ddl", "platform", "tools"]),
+    ("backup", &["proto", "kv", "pg", "catalog", "table", "interchange", "gateway", "platform", "tools"]),
     ("hnsw", &["proto", "kv", "pg", "table"]),
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),

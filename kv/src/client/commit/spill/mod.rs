@@ -569,7 +569,7 @@ impl SpilledLocksGuard {
             spill: batch.number,
             marks: batch.live_generations.clone(),
             accepts_partial: true,
-            allows_runs: self.client.min_run_keys().is_some(),
+            allows_runs: true,
             ..PrewriteRequest::default()
         }
     }

@@ -96,7 +96,6 @@ impl Txn {
     }
 
     /// Stores all writes and row locks, and also locks the key `name`. The transaction has ended, whatever the result.
-    /// The cluster version must allow prepared transactions.
     ///
     /// Fails like a commit, and with [`Error::TooLarge`] if shared row locks were so many that they were packed.
     pub fn begin_prepare(&self, name: Bytes) -> BoxFuture<'_, Result<PreparingTxn, Error>> {

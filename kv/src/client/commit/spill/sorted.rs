@@ -7,7 +7,6 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
-    version::Feature,
     wire::{PrewriteRequest, SortedWrites},
 };
 
@@ -51,15 +50,15 @@ impl Client {
         self.inner.config.flush_keys
     }
 
-    /// Returns the number of keys from which a write uses run locks, or `None` while the cluster version has none.
-    pub fn min_run_keys(&self) -> Option<usize> {
-        self.inner.pd.known_cluster_version().allows(Feature::RunLocks).then_some(self.inner.config.run_keys)
+    /// Returns the number of keys from which a write uses run locks.
+    pub fn min_run_keys(&self) -> usize {
+        self.inner.config.run_keys
     }
 }
 
 impl Txn {
     /// Spills the buffered writes, and starts to write `rows` in the background, without row locks. Their values are
-    /// encoded [`crate::SortedWrite`]s. [`Client::min_run_keys`] must allow it. An error ends the transaction.
+    /// encoded [`crate::SortedWrite`]s. An error ends the transaction.
     ///
     /// A key is skipped if any transaction has locked or written it, this one included, or if it has a version above
     /// `seen_ts`. All are skipped if the transaction has written nothing before, because it needs a primary lock. The

@@ -174,7 +174,6 @@ impl DatabaseCopy<'_> {
             SourceKind::Backup => Protection::clone(&of_database),
             SourceKind::Template => Protection {
                 defaults: of_database.defaults.clone(),
-                lists_maintain: true,
                 ..Protection::clone(&self.pending.catalog.protection(&securable))
             },
         };

@@ -9,7 +9,6 @@ use catalog::{
 use pg::{RowCheck, Value, WriteKind};
 use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteAction, WriteCommand};
 use planner::triggers::{Operation, Timing, Trigger};
-use proto::version::Feature;
 use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
 use super::ModifyTableCall;
@@ -71,9 +70,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
 
         let Some(trigger) = triggers.iter().find(|trigger| trigger.reads_versions()) else { return Ok(values) };
-        let has_xmin = self.session.reader.main().client().pd().known_cluster_version().allows(Feature::RowVersions);
         let version = |row: &[Datum], stored: &[u8]| -> SqlResult<[Value; 2]> {
-            Ok([if has_xmin { Xmin::of_row(stored)?.value() } else { Value::Null }, ctid(table, row, stored)?])
+            Ok([Xmin::of_row(stored)?.value(), ctid(table, row, stored)?])
         };
 
         if let (Some(row), Some(values)) = (rows[0], &mut values[0]) {

@@ -79,7 +79,7 @@ impl ModifyTableCall<'_, '_> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
 
         let min_keys = self.session.reader.main().client().min_run_keys();
-        let min_rows = min_keys.map_or(MIN_LOAD_ROWS, |keys| MIN_LOAD_ROWS.min(RUN_KEYS_FACTOR * keys));
+        let min_rows = MIN_LOAD_ROWS.min(RUN_KEYS_FACTOR * min_keys);
         if !load.checks_rows && (load.is_full() || load.rows.len() >= min_rows) {
             self.choose_writers(&mut load)?;
         }

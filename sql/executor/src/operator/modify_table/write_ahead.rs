@@ -91,8 +91,7 @@ impl ModifyTableCall<'_, '_> {
     pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
         let node = self.node;
         let txn = self.session.reader.main();
-        let is_due =
-            txn.client().min_run_keys().is_some_and(|keys| self.state.row_number >= (START_FACTOR * keys) as u64);
+        let is_due = self.state.row_number >= (START_FACTOR * txn.client().min_run_keys()) as u64;
         if is_due && self.state.is_only_write && !txn.is_speculating() && can_write_ahead(node, self.execution.plan)? {
             self.state.write_ahead = Some(Box::default());
             self.write_ahead().next_batch = self.prepare_batch();
@@ -103,7 +102,7 @@ impl ModifyTableCall<'_, '_> {
     /// Returns how many rows are read ahead for ordinary locks. Writing ahead can begin only after such a batch.
     pub(super) fn lock_batch_rows(&self) -> usize {
         let min_keys = self.session.reader.main().client().min_run_keys();
-        min_keys.map_or(BATCH_ROWS, |keys| BATCH_ROWS.min(START_FACTOR * keys))
+        BATCH_ROWS.min(START_FACTOR * min_keys)
     }
 
     fn write_ahead(&mut self) -> &mut WriteAhead {
@@ -149,7 +148,7 @@ impl ModifyTableCall<'_, '_> {
     fn should_send(&self, rows: &PreparedRows) -> bool {
         let txn = self.session.reader.main();
         if self.may_spill_early() {
-            return txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys();
+            return txn.has_spilled() || rows.len() >= txn.client().min_run_keys();
         }
 
         // The batch must make the transaction large. An update replaces each affected index entry, which takes two

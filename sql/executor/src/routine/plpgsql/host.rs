@@ -58,9 +58,6 @@ impl Host for FunctionCall<'_, '_> {
     fn routine_oid(&self) -> u32 {
         self.function.oid()
     }
-    fn names_bound_cursors(&self) -> bool {
-        pg::dialect::is_postgres15()
-    }
     fn checks_assertions(&self) -> bool {
         boolean_setting("plpgsql.check_asserts", true, &self.frame.runtime())
     }

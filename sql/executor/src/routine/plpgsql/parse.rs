@@ -112,14 +112,6 @@ impl Resolver for CatalogResolver<'_> {
         }
     }
 
-    fn check_newer_syntax(&self, feature: &str) -> Result<(), Report> {
-        if !pg::dialect::is_postgres15() {
-            return Ok(());
-        }
-        let message = format!("{feature} is not available until the upgrade is finalized");
-        Err(error_to_report(&Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)))
-    }
-
     fn check_variable(&self, name: &str, data_type: Type) -> Result<(), Report> {
         if data_type.oid == oid::RECORD
             || pg::catalog::type_of(data_type.oid).is_none_or(|row| !matches!(row.kind, TypeKind::Pseudo))

@@ -349,7 +349,7 @@ pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c
 /// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
 pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedStatement) -> Result<T>) -> Result<T> {
     with_sql_context(sql.mode, &sql.text, || {
-        let result = parse_one(&sql.statement()).and_then(|parsed| work(&parsed).map_err(|error| parsed.locate(error)));
+        let result = parse_one(&sql.statement()).and_then(|parsed| work(&parsed));
         result.map_err(|error| {
             let position = error.position().map(|offset| sql.offset_in_text(offset));
             error.with_position(position)

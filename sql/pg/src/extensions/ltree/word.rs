@@ -4,18 +4,16 @@ use std::fmt;
 
 use rupg_common::{Error, Result, SqlState};
 
-use crate::{dialect::is_postgres15, extensions::citext::fold_letter};
+use crate::extensions::citext::fold_letter;
 
 /// The maximum number of labels in a path, and of items in a path pattern.
 pub(super) const MAX_LEVELS: usize = 65_535;
 
-/// Returns the maximum length of a label, in characters.
-fn max_label() -> usize {
-    if is_postgres15() { 255 } else { 1000 }
-}
+/// The maximum length of a label, in characters.
+const MAX_LABEL: usize = 1000;
 
 pub(super) fn is_label_letter(letter: char) -> bool {
-    letter.is_alphabetic() || letter.is_ascii_digit() || letter == '_' || (letter == '-' && !is_postgres15())
+    letter.is_alphabetic() || letter.is_ascii_digit() || letter == '_' || letter == '-'
 }
 
 /// A label in a pattern, with its modifiers.
@@ -116,11 +114,10 @@ impl<'a> Scanner<'a> {
         let label = self.take_while(is_label_letter);
         match label.chars().count() {
             0 => Err(self.syntax_error()),
-            length if length <= max_label() => Ok(label),
+            length if length <= MAX_LABEL => Ok(label),
             length => Err(Error::new(SqlState::NAME_TOO_LONG, "label string is too long").with_detail(format!(
                 "Label length is {length}, must be at most {}, at character {}.",
-                max_label(),
-                self.position
+                MAX_LABEL, self.position
             ))),
         }
     }

@@ -10,7 +10,6 @@ use catalog::{
 };
 use ddl::access::grant;
 use gateway::cancel::StatementGuard;
-use proto::version::Feature;
 
 use crate::session::TransactionAccess;
 
@@ -242,7 +241,6 @@ async fn create_large_object(
 ) -> SqlResult<Datum> {
     access.admit_write(command, false)?;
     let gateway = access.gateway;
-    gateway.check_cluster_version(&[Feature::ExtendedObjects]).await?;
     let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
     let mut oid = requested_oid;
     for attempt in 0..if requested_oid == 0 { OID_ATTEMPTS } else { 1 } {

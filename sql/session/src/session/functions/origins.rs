@@ -153,7 +153,6 @@ async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
             .with_detail("Origin names \"any\", \"none\", and names starting with \"pg_\" are reserved."));
     }
     access.admit_write("pg_replication_origin_create()", false)?;
-    access.gateway.check_cluster_version(&[proto::version::Feature::LogicalReplication]).await?;
     Ok(Datum::Oid(origin::create(&access.txn().await?, name).await?.id))
 }
 

@@ -31,9 +31,8 @@ impl<'a> SessionEvaluator<'a> {
     /// the owner cannot gain the privileges of the user who maintains the table.
     pub(crate) fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
         let catalog = session.snapshot();
-        let owner = Some(catalog.protection(&Securable::table(table)).owner)
-            .filter(|owner| *owner != catalog.user() || !pg::dialect::is_postgres15());
-        SessionEvaluator { session: Mutex::new(session), run_as_role: owner }
+        let owner = catalog.protection(&Securable::table(table)).owner;
+        SessionEvaluator { session: Mutex::new(session), run_as_role: Some(owner) }
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.

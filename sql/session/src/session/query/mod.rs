@@ -30,7 +30,7 @@ use planner::{
     PlanRequest,
     plan::{ColumnarMode, Plan},
 };
-use proto::{Timestamp, version::Feature};
+use proto::Timestamp;
 use table::reader::{OpenFills, Reader};
 
 use super::{
@@ -104,9 +104,6 @@ impl PlanMaker for SessionPlanMaker<'_> {
         let gateway = Arc::clone(&self.session.gateway);
         let statement = query.statement();
         self.session.node.planner.count_run();
-        if !gateway.config().pd.known_cluster_version().allows(Feature::RowVersions) && statement.reads_xmin() {
-            thread::block_on(Box::pin(gateway.check_cluster_version(&[Feature::RowVersions])))??;
-        }
         self.session.with_runtime(
             statement.catalog(),
             HostScope { query: Some(query), ..HostScope::default() },

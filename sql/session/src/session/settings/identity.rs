@@ -94,10 +94,9 @@ impl SessionView<'_> {
 }
 
 impl Settings {
-    /// Returns true if an AFTER trigger that `role` has queued must not run as the current user. In PostgreSQL 15 it
-    /// always does.
+    /// Returns true if an AFTER trigger that `role` has queued must not run as the current user.
     pub(crate) fn switches_role_for_trigger(&self, role: u32) -> bool {
-        role != self.session_roles().user && !pg::dialect::is_postgres15()
+        role != self.session_roles().user
     }
 
     /// Returns the oid of the role that has called the innermost running SECURITY DEFINER function.
@@ -144,12 +143,8 @@ impl SettingsEditor<'_> {
         for Assignment { name, value } in Assignment::of_routine(parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
             self.view().check_setting(&name, self.settings.session_roles().user)?;
-            if name == "transaction_timeout" && pg::dialect::is_postgres15() {
-                let message = format!("a function cannot set \"{name}\" until the upgrade is finalized");
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-            }
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
-            if is_strict && without_reset.contains(&name.as_str()) && !pg::dialect::is_postgres15() {
+            if is_strict && without_reset.contains(&name.as_str()) {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
@@ -177,12 +172,9 @@ impl SettingsEditor<'_> {
     /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
     /// asked for it. Returns the depth to pass to [`Settings::leave_frames`].
     pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
-        // The caller must not choose what the names in the owner's functions mean. Before cluster version 4 the owner
-        // may, as in PostgreSQL 15.
-        let catalog = self.snapshot();
-        let keeps_path = pg::dialect::is_postgres15() && catalog.acts_as(catalog.user(), owner);
-        let path = (!keeps_path).then(|| "search_path=pg_catalog, pg_temp".to_owned());
-        self.enter_frame(path.as_slice(), Some(owner)).inspect(|_| self.settings.restrict())
+        // The caller must not choose what the names in the owner's functions mean.
+        let path = "search_path=pg_catalog, pg_temp".to_owned();
+        self.enter_frame(&[path], Some(owner)).inspect(|_| self.settings.restrict())
     }
 }
 

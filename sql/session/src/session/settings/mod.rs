@@ -473,20 +473,11 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     Err(unknown_setting_error(name))
 }
 
-/// Returns the value that a built-in setting has in a new session, before anything has set it.
-fn initial_value(row: &SettingDefinition) -> &'static str {
-    match row.name {
-        "server_version" if pg::dialect::is_postgres15() => pg::dialect::SERVER_VERSION_15,
-        "server_version_num" if pg::dialect::is_postgres15() => pg::dialect::SERVER_VERSION_NUM_15,
-        _ => row.default,
-    }
-}
-
 impl Default for Settings {
     fn default() -> Self {
         let default = |name: &str| ROWS[POSITIONS[name]].default;
         let values = Arc::new(StoredValues {
-            builtin: ROWS.iter().map(|row| initial_value(row).to_owned()).collect(),
+            builtin: ROWS.iter().map(|row| row.default.to_owned()).collect(),
             assigned: [false; ROWS.len()],
             custom: BTreeMap::new(),
             identity: SessionIdentity { session_user: POSTGRES_OID, role: None },

@@ -8,12 +8,11 @@ use catalog::{
     snapshot::placement,
 };
 use pg::extensions::pg_cron;
-use proto::version::Feature;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    IGNORED, MAX_PREPARED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, log_settings,
-    slot_of, values::duration_or_off,
+    IGNORED, MAX_PREPARED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, slot_of,
+    values::duration_or_off,
 };
 use crate::session::functions::is_transaction_mode;
 
@@ -76,12 +75,6 @@ impl SystemAssignment {
             _ => Settings::default().canonical_value(row, value),
         };
         Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
-    }
-
-    /// Returns the feature that the cluster version must allow, because older builds would ignore the value.
-    pub fn feature(&self) -> Option<Feature> {
-        let is_new = self.value.is_some() && !log_settings::NAMES.contains(&self.name);
-        is_new.then_some(if cron_kind(self.name).is_some() { Feature::CronJobs } else { Feature::SystemDefaults })
     }
 }
 

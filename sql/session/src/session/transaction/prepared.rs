@@ -12,7 +12,6 @@ use catalog::{
 };
 use gateway::prepared::PrepareError;
 use kv::Txn;
-use proto::version::Feature;
 use table::write::recorder::ChangeRecorder;
 
 use super::in_implicit_block;
@@ -60,7 +59,6 @@ impl Session {
         self.open_transaction(false)?;
         self.check_deferred(PREPARE, true).await?;
         let limit = self.check_preparable(gid)?;
-        self.gateway.check_cluster_version(&[Feature::PreparedTransactions]).await?;
         self.portals.close_before_commit();
         if self.transaction.routines.origin.is_some() {
             advance_origin(&mut self.transaction()).await?;

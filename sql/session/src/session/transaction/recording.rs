@@ -12,7 +12,7 @@ use catalog::{
 use ddl::table::truncate;
 use gateway::backend::Backend;
 use kv::{CommitOptions, ScanOptions, Txn};
-use proto::{Timestamp, version::Feature};
+use proto::Timestamp;
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
 use super::Transaction;
@@ -116,7 +116,6 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
     let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
     let gateway = access.gateway;
     let database = access.backend.database.id;
-    gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
     let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);
     ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;

@@ -19,7 +19,6 @@ use ddl::{
     drop::Request,
 };
 use futures::future::BoxFuture;
-use proto::version::Feature;
 
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
@@ -119,16 +118,11 @@ pub(crate) async fn change_access(
     let oid = |name: &RoleName| roles::resolve(&catalog, name);
     Ok(match change {
         AccessChange::Acl(change, objects) => {
-            let has_maintain = access.gateway.is_feature_active(Feature::Postgres18).await?;
-            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot, has_maintain)?);
+            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
             if change.grants { "GRANT" } else { "REVOKE" }
         }
         AccessChange::Defaults { roles, schemas, change } => {
-            if change.class == Class::LargeObject {
-                access.gateway.check_cluster_version(&[Feature::Postgres18]).await?;
-            }
-            let has_maintain = access.gateway.is_feature_active(Feature::Postgres18).await?;
-            grant::alter_defaults(pending, roles, schemas, change, has_maintain)?;
+            grant::alter_defaults(pending, roles, schemas, change)?;
             "ALTER DEFAULT PRIVILEGES"
         }
         AccessChange::Owner { class, name, if_exists, to } => {

@@ -214,7 +214,6 @@ impl Session {
             }
         })?;
         update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
-        ddl::cluster_version::check(&self.gateway, &before, &pending).await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
@@ -533,16 +532,9 @@ async fn change_roles(
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
     let warns_of_md5 = access.settings.show("md5_password_warnings").is_ok_and(|value| value == "on");
-    let has_membership_options = access.gateway.is_feature_active(proto::version::Feature::Postgres18).await?;
     let client = access.gateway.client();
     let self_grant = access.settings.show("createrole_self_grant")?;
-    let settings = role::RoleSettings {
-        format: &access.settings.format,
-        hashes_by_md5,
-        warns_of_md5,
-        self_grant,
-        has_membership_options,
-    };
+    let settings = role::RoleSettings { format: &access.settings.format, hashes_by_md5, warns_of_md5, self_grant };
     let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
         check_roles_without_large_objects(access, roles).await?;

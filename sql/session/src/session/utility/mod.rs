@@ -109,7 +109,6 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
                 if let (super::settings::TEXT_SEARCH, Some(value)) = (assignment.name, value) {
                     identity::text_search_configuration(&session.snapshot(), value)?;
                 }
-                session.gateway.check_cluster_version(assignment.feature().as_slice()).await?;
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
                 return session.run_schema_change(SchemaStatement::Role(&checked), single).await;
             }

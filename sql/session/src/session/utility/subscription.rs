@@ -15,7 +15,7 @@ use catalog::{
 use ddl::{PendingDdl, replication::subscription::changed};
 use futures::future::BoxFuture;
 use gateway::liveness::{Patience, is_alive};
-use proto::{version::Feature, wire::SignalRequest};
+use proto::wire::SignalRequest;
 use replication::{
     Lsn,
     subscription::{
@@ -87,7 +87,6 @@ impl SubscriptionCommand<'_> {
             }
             (object, _) => object?,
         };
-        self.session.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let subscription = object.subscription().cloned().unwrap_or_default();
         self.check_subscription(object.id, &subscription).await?;
         if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {

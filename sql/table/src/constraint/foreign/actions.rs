@@ -265,7 +265,7 @@ impl ConstraintEnforcer<'_> {
         let new_keys = self.new_keys(action, events)?;
         let mut row_count = if txn.has_spilled() { events.len() } else { 0 };
         loop {
-            let is_large = txn.has_spilled() && txn.client().min_run_keys().is_some_and(|least| row_count >= least);
+            let is_large = txn.has_spilled() && row_count >= txn.client().min_run_keys();
             if is_large
                 && action.deletes()
                 && std::ptr::eq(self.reader.main(), self.reader.txn(child.storage_id))

@@ -18,7 +18,7 @@ use gateway::{
     table_locks::TableLockRequest,
 };
 use kv::Txn;
-use proto::{Timestamp, version::Feature};
+use proto::Timestamp;
 use replication::{
     Lsn,
     slots::{
@@ -176,7 +176,6 @@ impl SlotAccess {
 
     /// Stores a new slot with the positions of `source`.
     async fn store_slot(&self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
-        self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let client = self.gateway.client().clone();
         maintenance::purge(&client, &self.catalog.current()).await?;
         let now = client.timestamp().await?;

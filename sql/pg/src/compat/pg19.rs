@@ -1,4 +1,4 @@
-//! Hides what the rupg library has from PostgreSQL 19.
+//! Hides what the rupg library has from PostgreSQL 19, because FlareDB follows 18.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{NumericSign, PathItem, PathOp, Value};
