@@ -30,7 +30,7 @@ const INT4_INPUT: u32 = 42;
 
 /// What one walk finds in a query, so that lowering can skip the passes that have nothing to do.
 #[derive(Default)]
-struct Survey {
+struct QueryContents {
     /// The [called functions](tree::called_functions).
     functions: Vec<u32>,
     /// Whether an expression has a type that is not built in.
@@ -39,18 +39,18 @@ struct Survey {
     has_from_calls: bool,
 }
 
-impl Survey {
-    fn of(query: &Query) -> Survey {
-        let mut survey = Survey::default();
+impl QueryContents {
+    fn of(query: &Query) -> QueryContents {
+        let mut contents = QueryContents::default();
         let mut see_query = |query: &Query| {
-            survey.has_from_calls |= query.relations.iter().any(|relation| relation.function.is_some());
+            contents.has_from_calls |= query.relations.iter().any(|relation| relation.function.is_some());
         };
         tree::visit_all(query, &mut see_query, &mut |expr| {
-            let new = tree::called_function(expr).filter(|function| !survey.functions.contains(function));
-            survey.functions.extend(new);
-            survey.has_user_types |= expr.ty >= oids::FIRST_USER;
+            let new = tree::called_function(expr).filter(|function| !contents.functions.contains(function));
+            contents.functions.extend(new);
+            contents.has_user_types |= expr.ty >= oids::FIRST_USER;
         });
-        survey
+        contents
     }
 
     fn calls(&self, function: u32) -> bool {
@@ -59,12 +59,12 @@ impl Survey {
 }
 
 /// Lowers a query, under the thread's current catalog. Returns the collations of its result columns.
-fn lower(query: &mut Query, survey: &Survey, catalog: &dyn Catalog) -> Result<Vec<ExprCollation>> {
-    if survey.has_user_types {
+fn lower(query: &mut Query, contents: &QueryContents, catalog: &dyn Catalog) -> Result<Vec<ExprCollation>> {
+    if contents.has_user_types {
         base_type::lower(query)?;
     }
 
-    if survey.has_from_calls || survey.calls(column_size::OID) || survey.calls(partition_hash::SATISFIES) {
+    if contents.has_from_calls || contents.calls(column_size::OID) || contents.calls(partition_hash::SATISFIES) {
         tree::try_visit_queries_mut(query, &mut |query| {
             column_size::use_stored_variant(query);
             partition_hash::use_checked_calls(query);
@@ -73,14 +73,14 @@ fn lower(query: &mut Query, survey: &Survey, catalog: &dyn Catalog) -> Result<Ve
         })?;
     }
 
-    lower_calls(query, survey);
+    lower_calls(query, contents);
     collations::apply_to_query(query, catalog)
 }
 
-fn lower_calls(query: &mut Query, survey: &Survey) {
+fn lower_calls(query: &mut Query, contents: &QueryContents) {
     let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
     query.each_expr_mut(0, &mut |expr, _| {
-        if survey.has_user_types {
+        if contents.has_user_types {
             domains::add_checks(expr, writes);
         }
         overrides::replace_calls(expr);
@@ -88,7 +88,7 @@ fn lower_calls(query: &mut Query, survey: &Survey) {
 
     let writes = query.ctes.iter_mut().filter_map(|cte| cte.query.write.as_mut()).chain(&mut query.write);
     for clause in writes.flat_map(|write| write.clauses_mut()) {
-        lower_calls(clause, survey);
+        lower_calls(clause, contents);
     }
 }
 
@@ -113,9 +113,9 @@ impl Statement {
     /// Lowers a rewritten query, whose calls have all their arguments in order. `parameters` are the types of `$1` …
     /// Fails with 42P22 for a sort key without a collation.
     pub fn new(mut query: Query, parameters: Vec<u32>, catalog: &Arc<dyn Catalog>) -> Result<Statement> {
-        let survey = Survey::of(&query);
+        let contents = QueryContents::of(&query);
         let (collations, types) = with_catalog(catalog, || {
-            lower(&mut query, &survey, &**catalog).map(|collations| (collations, kernel::user_types(&query)))
+            lower(&mut query, &contents, &**catalog).map(|collations| (collations, kernel::user_types(&query)))
         })?;
 
         Ok(Statement {
@@ -126,7 +126,7 @@ impl Statement {
             dependencies: Vec::new(),
             query,
             parameters,
-            functions: survey.functions,
+            functions: contents.functions,
         })
     }
 }

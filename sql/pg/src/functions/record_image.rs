@@ -30,8 +30,9 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
     for (number, ((left_type, left), (right_type, right))) in (1..).zip(lefts.zip(rights)) {
         if left_type != right_type {
             let [left_type, right_type] = [left_type, right_type].map(format_type);
-            let message =
-                format!("cannot compare dissimilar column types {left_type} and {other} at record column {number}");
+            let message = format!(
+                "cannot compare dissimilar column types {left_type} and {right_type} at record column {number}"
+            );
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         if !is_identical(left_type, left, right)? {

@@ -6,7 +6,7 @@
 use std::{
     cell::{OnceCell, RefCell},
     rc::Rc,
-    sync::{Arc, LazyLock},
+    sync::LazyLock,
 };
 
 use rupg_catalog::{
@@ -78,8 +78,8 @@ fn latest(version: Version, catalog: &dyn Catalog) -> Rc<KernelCatalog> {
         add_schema(&mut target, row.namespace, catalog);
         _ = add_configuration(&mut target, &row);
     }
-    for relation in registered_relations().iter() {
-        _ = add_fields(&mut target, relation);
+    for relation in registered_relations() {
+        _ = add_fields(&mut target, &relation);
     }
 
     let target = Rc::new(target);

@@ -95,8 +95,9 @@ impl PartitionRouter {
     /// the partition tree would not lead to `table`.
     fn check_ancestors(&mut self, table: &Arc<Relation>, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut child = Arc::clone(table);
-        while let Some(parent) = child.parents.first().copied().filter(|_| child.is_partition) {
-            let parent_oid = parent;
+        while let Some(parent_oid) = child.parents.first().copied().filter(|_| child.is_partition) {
+            let parent = relation(parent_oid, runtime)?;
+            let level = self.dispatch_for(parent_oid, runtime)?;
             let routed_to =
                 level.find_partition(&level.eval_key(&reorder_columns(row.to_vec(), table, &parent), runtime)?)?;
 

@@ -137,17 +137,17 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_setsrid" => |a| a.shape(0)?.with_srid(a.int(1))?,
     "geography_setsrid" => |a| sphere::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
     "st_transform" => |a| reference::transform(a.shape(0)?, a.int(1))?,
-    "geometrytype" => |a| a.read(|own| {
-        own.shape.kind().name().to_ascii_uppercase() + if own.axes == Axes::XYM { "M" } else { "" }
+    "geometrytype" => |a| a.read(|geom| {
+        geom.shape.kind().name().to_ascii_uppercase() + if geom.axes == Axes::XYM { "M" } else { "" }
     })?,
     "st_geometrytype" => |a| format!("ST_{}", a.shape(0)?.shape.kind().name()),
     "st_dimension" => |a| a.shape(0)?.shape.dimension() as usize,
     "st_ndims" => |a| a.shape(0)?.axes.count() as i16,
-    "st_zmflag" => |a| a.read(|own| 2 * i16::from(own.axes.has_z) + i16::from(own.axes.has_m))?,
+    "st_zmflag" => |a| a.read(|geom| 2 * i16::from(geom.axes.has_z) + i16::from(geom.axes.has_m))?,
     "st_x" => |a| position(&a.shape(0)?)?.map(|at| at.x),
     "st_y" => |a| position(&a.shape(0)?)?.map(|at| at.y),
-    "st_z" => |a| a.read(|own| position(own).map(|at| at.filter(|_| own.axes.has_z)))??.map(|at| at.z),
-    "st_m" => |a| a.read(|own| position(own).map(|at| at.filter(|_| own.axes.has_m)))??.map(|at| at.m),
+    "st_z" => |a| a.read(|geom| position(geom).map(|at| at.filter(|_| geom.axes.has_z)))??.map(|at| at.z),
+    "st_m" => |a| a.read(|geom| position(geom).map(|at| at.filter(|_| geom.axes.has_m)))??.map(|at| at.m),
     "st_xmin" => |a| a.bounds(0)?.map(|bounds| bounds.min[0]),
     "st_ymin" => |a| a.bounds(0)?.map(|bounds| bounds.min[1]),
     "st_zmin" => |a| a.bounds(0)?.map(|bounds| bounds.min[2]),
@@ -178,18 +178,18 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_dumppoints" => |a| a.dump(true)?,
 
     "st_envelope" => |a| {
-        let own = a.shape(0)?;
-        let flat = own.clone().with_axes(Axes::XY, Position::default());
-        flat.shape.bounds().map_or(own, |bounds| flat.with(bounds.envelope()))
+        let geom = a.shape(0)?;
+        let flat = geom.clone().with_axes(Axes::XY, Position::default());
+        flat.shape.bounds().map_or(geom, |bounds| flat.with(bounds.envelope()))
     },
     "st_expand" => |a| a.expand()?,
     "st_expand_box2d" => |a| format::box_text(format::parse_box(a.text(0), false)?.expanded([a.float(1); 3]), false),
-    "st_multi" => |a| a.read(|own| own.with(construct::multi(own.shape.clone())))?,
+    "st_multi" => |a| a.read(|geom| geom.with(construct::multi(geom.shape.clone())))?,
     "st_collectionextract" => |a| {
-        let own = a.shape(0)?;
-        Geometry { shape: construct::extract(own.shape, a.int(1))?, ..own }
+        let geom = a.shape(0)?;
+        Geometry { shape: construct::extract(geom.shape, a.int(1))?, ..geom }
     },
-    "st_boundary" => |a| a.read(|own| construct::boundary(&own.shape).map(|new| own.with(new)))??,
+    "st_boundary" => |a| a.read(|geom| construct::boundary(&geom.shape).map(|new| geom.with(new)))??,
     "st_force2d" => |a| a.shape(0)?.with_axes(Axes::XY, Position::default()),
     "st_force3d" => |a| a.shape(0)?.with_axes(Axes::XYZ, Position { z: a.float(1), ..Position::default() }),
     "st_force3dm" => |a| a.shape(0)?.with_axes(Axes::XYM, Position { m: a.float(1), ..Position::default() }),
@@ -204,9 +204,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     })?,
     "st_simplify" => |a| a.part(|shape| construct::simplify(shape.clone(), a.float(1)))?,
     "st_segmentize" => |a| {
-        let mut own = a.shape(0)?;
-        linear::segmentize(&mut own.shape, a.float(1))?;
-        own
+        let mut geom = a.shape(0)?;
+        linear::segmentize(&mut geom.shape, a.float(1))?;
+        geom
     },
     "st_translate" => |a| {
         let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
@@ -218,25 +218,25 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
     "st_rotate" => |a| rotate(a.shape(0)?, a.float(1), Position::xy(a.float(2), a.float(3))),
     "st_rotate_around" => |a| {
-        let own = a.shape(0)?;
-        position(&a.shape(2)?)?.map(|origin| rotate(own, a.float(1), origin))
+        let geom = a.shape(0)?;
+        position(&a.shape(2)?)?.map(|origin| rotate(geom, a.float(1), origin))
     },
     "st_affine" => |a| {
         let [xx, xy, yx, yy, x, y] = [1, 2, 3, 4, 5, 6].map(|at| a.float(at));
         construct::affine(a.shape(0)?, [[xx, xy, 0.0, x], [yx, yy, 0.0, y], [0.0, 0.0, 1.0, 0.0]])
     },
     "st_lineinterpolatepoint" => |a| {
-        let own = a.shape(0)?;
-        own.with(Shape::Point(linear::interpolate(line(&own)?, a.float(1))?))
+        let geom = a.shape(0)?;
+        geom.with(Shape::Point(linear::interpolate(line(&geom)?, a.float(1))?))
     },
     "st_linelocatepoint" => |a| {
-        let [own, point] = a.pair()?;
-        let line = line(&own)?;
+        let [geom, point] = a.pair()?;
+        let line = line(&geom)?;
         position(&point)?.and_then(|point| linear::locate(line, point))
     },
     "st_linesubstring" => |a| {
-        let own = a.shape(0)?;
-        Some(own.with(linear::substring(line(&own)?, a.float(1), a.float(2))?)).filter(|part| !part.shape.is_empty())
+        let geom = a.shape(0)?;
+        Some(geom.with(linear::substring(line(&geom)?, a.float(1), a.float(2))?)).filter(|part| !part.shape.is_empty())
     },
 
     "st_area" => |a| planar::area(&a.shape(0)?.shape),
@@ -246,9 +246,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_3dperimeter" => |a| planar::length(&a.shape(0)?.shape, true, true),
     "st_distance" => |a| a.of_pair(planar::distance)?,
     "st_azimuth" => |a| a.positions()?.and_then(|[from, to]| planar::azimuth(from, to)),
-    "st_closestpoint" => |a| a.nearest(|[own, _]| Shape::Point(Some(own)))?,
+    "st_closestpoint" => |a| a.nearest(|[geom, _]| Shape::Point(Some(geom)))?,
     "st_shortestline" => |a| a.nearest(|ends| Shape::Line(ends.to_vec()))?,
-    "st_centroid" => |a| a.read(|own| own.with_flat(Shape::Point(planar::centroid(&own.shape))))?,
+    "st_centroid" => |a| a.read(|geom| geom.with_flat(Shape::Point(planar::centroid(&geom.shape))))?,
     "st_pointonsurface" => |a| planar::point_on_surface(&a.shape(0)?),
     "st_convexhull" => |a| construct::convex_hull(&a.shape(0)?),
     "st_minimumboundingcircle" => |a| construct::bounding_circle(&a.shape(0)?, a.int(1))?,
@@ -290,12 +290,16 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "geometry_above" => |a| a.boxes(|one, other| one.min[1] > other.max[1])?,
     "geometry_overabove" => |a| a.boxes(|one, other| one.min[1] >= other.min[1])?,
 
-    "geography_area" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.area(&own.shape)))??,
-    "geography_length" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.length(&own.shape, false)))??,
-    "geography_perimeter" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.length(&own.shape, true)))??,
-    "geography_distance" => |a| a.metres(|own| a.spheroid(own, 2))?.map(round_metres),
+    "geography_area" => |a| a.read(|geom| a.spheroid(geom, 1).map(|spheroid| spheroid.area(&geom.shape)))??,
+    "geography_length" => |a| {
+        a.read(|geom| a.spheroid(geom, 1).map(|spheroid| spheroid.length(&geom.shape, false)))??
+    },
+    "geography_perimeter" => |a| {
+        a.read(|geom| a.spheroid(geom, 1).map(|spheroid| spheroid.length(&geom.shape, true)))??
+    },
+    "geography_distance" => |a| a.metres(|geom| a.spheroid(geom, 2))?.map(round_metres),
     "geography_distance_knn" => |a| a.metres(mean_sphere)?,
-    "geography_dwithin" => |a| a.metres(|own| a.spheroid(own, 3))?.is_some_and(|metres| metres <= a.float(2)),
+    "geography_dwithin" => |a| a.metres(|geom| a.spheroid(geom, 3))?.is_some_and(|metres| metres <= a.float(2)),
     "geography_intersects" => |a| a.metres(mean_sphere)?.is_some_and(|metres| metres <= sphere::TOUCHING_METRES),
     "geography_covers" => |a| a.of_pair(sphere::covers)??,
     "geography_coveredby" => |a| a.of_pair(|one, other| sphere::covers(other, one))??,
@@ -308,17 +312,18 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         a.positions()?.and_then(|[from, to]| spheroid.azimuth(from, to))
     },
     "geography_project" => |a| {
-        let own = a.shape(0)?;
-        let spheroid = Spheroid::of_srid(own.srid)?;
-        position(&own)?.map(|from| own.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
+        let geom = a.shape(0)?;
+        let spheroid = Spheroid::of_srid(geom.srid)?;
+        position(&geom)?.map(|from| geom.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
     },
     "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
-    "st_distancespheroid_of_srid" => |a| a.metres(|own| Spheroid::of_srid(own.srid))?,
+    "st_distancespheroid_of_srid" => |a| a.metres(|geom| Spheroid::of_srid(geom.srid))?,
     "st_lengthspheroid" => |a| {
-        let (own, (spheroid, _)) = (a.edit(sphere::wrap_degrees)?, Spheroid::parse(a.text(1))?);
-        spheroid.length(&own.shape, false) + spheroid.length(&own.shape, true)
+        let geom = a.edit(sphere::wrap_degrees)?;
+        let (spheroid, _) = Spheroid::parse(a.text(1))?;
+        spheroid.length(&geom.shape, false) + spheroid.length(&geom.shape, true)
     },
 };
 
@@ -440,23 +445,24 @@ impl<'a> Arguments<'a> {
     }
 
     fn expand(self) -> Result<Geometry> {
-        let own = self.shape(0)?;
-        if own.axes.has_m {
+        let geom = self.shape(0)?;
+        if geom.axes.has_m {
             return Err(Error::Unsupported("ST_Expand of a geometry with M".to_owned()));
         }
         let margins = if self.values.len() == 2 { [self.float(1); 3] } else { [self.float(1), self.float(2), 0.0] };
-        Ok(own.shape.bounds().map_or(own.clone(), |bounds| own.with(bounds.expanded(margins).rectangle())))
+        Ok(geom.shape.bounds().map_or(geom.clone(), |bounds| geom.with(bounds.expanded(margins).rectangle())))
     }
 
     /// Returns the rows of the type `geometry_dump`.
     fn dump(self, to_points: bool) -> Result<Value> {
-        let own = self.shape(0)?;
+        let geom = self.shape(0)?;
         let types = vec![oid::INT4_ARRAY, self.types.first().copied().unwrap_or_default()];
         let row = |(path, part): (Vec<i32>, Shape)| {
-            let values = vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&own.with(part)))];
+            let values =
+                vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&geom.with(part)))];
             Value::Record(Box::new(Record::new(types.clone(), values)))
         };
-        Ok(make_array(construct::dump(&own.shape, to_points).into_iter().map(row)))
+        Ok(make_array(construct::dump(&geom.shape, to_points).into_iter().map(row)))
     }
 
     fn nearest(self, make: impl FnOnce([Position; 2]) -> Shape) -> Result<Option<Geometry>> {
@@ -485,8 +491,8 @@ impl<'a> Arguments<'a> {
     }
 
     /// Returns the ellipsoid of a geography, or its mean sphere if the argument `use_spheroid` at `at` is false.
-    fn spheroid(self, own: &Geometry, at: usize) -> Result<Spheroid> {
-        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(own) } else { Spheroid::of_srid(own.srid) }
+    fn spheroid(self, geom: &Geometry, at: usize) -> Result<Spheroid> {
+        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(geom) } else { Spheroid::of_srid(geom.srid) }
     }
 
     /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
@@ -504,8 +510,8 @@ pub(super) fn read_wkb(bytes: &[u8]) -> Result<Geometry> {
     geometry.shape.check_paths().map(|()| geometry)
 }
 
-fn mean_sphere(own: &Geometry) -> Result<Spheroid> {
-    Spheroid::of_srid(own.srid).map(Spheroid::sphere)
+fn mean_sphere(geom: &Geometry) -> Result<Spheroid> {
+    Spheroid::of_srid(geom.srid).map(Spheroid::sphere)
 }
 
 /// Rounds to 10 nanometres, as `ST_Distance` of geographies does.
@@ -520,8 +526,8 @@ fn position(point: &Geometry) -> Result<Option<Position>> {
     }
 }
 
-fn line(own: &Geometry) -> Result<&[Position]> {
-    match &own.shape {
+fn line(geom: &Geometry) -> Result<&[Position]> {
+    match &geom.shape {
         Shape::Line(line) => Ok(line),
         _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
     }
@@ -552,10 +558,10 @@ fn vertex(shape: &Shape, number: i32) -> Option<Shape> {
     numbered(line, number).map(|at| Shape::Point(Some(*at)))
 }
 
-fn rotate(own: Geometry, angle: f64, Position { x, y, .. }: Position) -> Geometry {
+fn rotate(geom: Geometry, angle: f64, Position { x, y, .. }: Position) -> Geometry {
     let (sin, cos) = angle.sin_cos();
     let rows = [[cos, -sin, 0.0, x - cos * x + sin * y], [sin, cos, 0.0, y - sin * x - cos * y], [0.0, 0.0, 1.0, 0.0]];
-    construct::affine(own, rows)
+    construct::affine(geom, rows)
 }
 
 /// Returns the union of the members of a collection. An only member stays as it is.
