@@ -229,6 +229,7 @@ pub struct Security {
 impl Security {
     fn from_options(insecure: bool, certs_dir: Option<PathBuf>, sql: SqlTlsOptions) -> anyhow::Result<Security> {
         ensure!(!insecure || certs_dir.is_none(), "--insecure and --certs-dir exclude each other");
+
         let node_tls = certs_dir.map(|dir| TlsFiles::in_dir(&dir, "node"));
         let sql_tls = match (sql.sql_tls_cert, sql.sql_tls_key) {
             (Some(certificate), Some(key)) => {
@@ -238,6 +239,7 @@ impl Security {
             (Some(_), None) => bail!("--sql-tls-cert needs --sql-tls-key, the certificate's private key"),
             (None, Some(_)) => bail!("--sql-tls-key needs --sql-tls-cert, the key's certificate"),
         };
+
         let sql_tls_required = sql.sql_tls_required.unwrap_or(node_tls.is_some());
         ensure!(
             !sql_tls_required || sql_tls.is_some(),

@@ -40,9 +40,11 @@ impl<S: Subscriber> Layer<S> for RecentLog {
         if !OWN_TARGETS.contains(&target.split("::").next().unwrap_or_default()) {
             return;
         }
+
         let now = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(SystemClock.wall_ms()) * 1_000_000);
         let mut line = RedactedLine(format!("{} {level} {target}:", now.unwrap_or(time::OffsetDateTime::UNIX_EPOCH)));
         event.record(&mut line);
+
         let mut lines = RECENT_LOG.lock();
         if lines.len() == LOG_LINES {
             lines.pop_front();

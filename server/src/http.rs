@@ -83,6 +83,7 @@ async fn serve_connection(
         }
         None => (Box::new(stream), None),
     };
+
     let peer = Peer { address: permit.address, tls: tls.is_some(), subject };
     let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let mut http = hyper::server::conn::http1::Builder::new();
@@ -105,6 +106,7 @@ async fn authorize(
     {
         return next.run(request).await;
     }
+
     let refusal = "permission denied (42501): use HTTPS with an admin certificate, or with the certificate of a role that has pg_monitor\n";
     (StatusCode::FORBIDDEN, refusal).into_response()
 }

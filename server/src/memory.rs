@@ -219,10 +219,14 @@ impl table::memory::Meter for ProcessMemory {
             run_jemalloc_command(c"arena.4096.purge");
             resident_bytes() > room
         };
+
         if resident_bytes() <= room || !lacks_after_purge() {
             return false;
         }
-        self.services().iter().for_each(kv::Service::drop_caches);
+
+        for service in self.services().iter() {
+            service.drop_caches();
+        }
         lacks_after_purge()
     }
 }

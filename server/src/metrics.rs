@@ -47,6 +47,7 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     if let Some(counts) = server.node.past_reads() {
         add_follower_read_metrics(&scrape, counts);
     }
+
     let mut families = scrape.0.gather();
     families.extend(server.sql_listener.counters().statement_seconds.collect());
     if server.node.store().is_some() {
@@ -59,6 +60,7 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
         }
         family
     }));
+
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "the metrics cannot be written");
         String::new()
@@ -75,6 +77,7 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
         "Resident memory of the process, without files.",
         platform::memory::resident_bytes() as u64,
     );
+
     scrape.gauge(
         "column_block_bytes",
         "Memory of the column blocks.",
@@ -90,6 +93,7 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
         "Memory of the row cache.",
         server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,
     );
+
     scrape.counter(
         "write_delay_milliseconds_total",
         "Time by which writes were delayed because compaction or a follower was behind.",
@@ -98,6 +102,7 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
         scrape.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }
+
     scrape.gauge("sql_sessions", "Open sessions.", server.sql_listener.open_sessions() as u64);
     scrape.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
     scrape.counter("sql_statements_total", "Query and Execute messages.", load(&counters.statements));
@@ -110,13 +115,16 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let counters = server.sql_listener.counters();
     let gateway = server.sql_listener.gateway();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+
     scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     scrape.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
     let help = "Statements that the server ran again after a conflict.";
     scrape.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
+
     let plan_bytes = server.sql_listener.sql_node.get().map_or(0, |node| node.plan_cache_bytes());
     scrape.gauge("plan_cache_bytes", "Estimated memory of the plan cache.", plan_bytes as u64);
     scrape.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
+
     if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {
         let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];
         scrape.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
@@ -130,6 +138,7 @@ fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let version = server.node.version();
     scrape.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
     scrape.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
+
     scrape.gauges(
         "build_info",
         "Always 1; the label is the release.",
@@ -142,6 +151,7 @@ fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
         "The highest cluster version of this build.",
         version.build().max_version.into(),
     );
+
     for statistic in server.node.engine_statistics() {
         let values = Vec::from_iter(statistic.values.iter().map(|(family, value)| (vec![*family], *value)));
         scrape.gauges(statistic.name, statistic.help, &["cf"], &values);
@@ -151,6 +161,7 @@ fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
 fn add_link_metrics(scrape: &ScrapeRegistry, links: &[node::links::LinkStatus]) {
     let stores = Vec::from_iter(links.iter().map(|link| link.peer.0.to_string()));
     let labelled = || stores.iter().map(|store| vec![store.as_str()]).zip(links);
+
     let relayed = Vec::from_iter(labelled().map(|(store, link)| (store, u64::from(link.relay.is_some()))));
     scrape.gauges(
         "link_relayed",
@@ -158,6 +169,7 @@ fn add_link_metrics(scrape: &ScrapeRegistry, links: &[node::links::LinkStatus]) 
         &["store"],
         &relayed,
     );
+
     let latencies = labelled().map(|(store, link)| (store, link.latency.map(|latency| latency.as_secs_f64())));
     scrape.seconds_gauges(
         "link_latency_seconds",
@@ -184,6 +196,7 @@ fn add_pd_metrics(scrape: &ScrapeRegistry, counts: &pd::Counts) {
     scrape.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
     let help = "Regions with fewer voters on connected stores than their policy asks for.";
     scrape.gauge("pd_regions_under_replicated", help, counts.regions_under_replicated);
+
     let states = [
         ("up", StoreState::Up),
         ("disconnected", StoreState::Disconnected),
@@ -194,10 +207,12 @@ fn add_pd_metrics(scrape: &ScrapeRegistry, counts: &pd::Counts) {
     ];
     let stores = states.map(|(name, state)| (vec![name], counts.stores.get(&state).copied().unwrap_or(0)));
     scrape.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);
+
     let running: Vec<_> = counts.operators_running.iter().map(|(rule, n)| (vec![*rule], *n)).collect();
     scrape.gauges("pd_operators_running", "Operators under way.", &["rule"], &running);
     let ended: Vec<_> = counts.operators_ended.iter().map(|((rule, how), n)| (vec![*rule, *how], *n)).collect();
     scrape.counters("pd_operators_total", "Operators that ended.", &["rule", "outcome"], &ended);
+
     scrape.counter("pd_timestamp_requests_total", "Requests for timestamps.", counts.timestamp_requests);
     scrape.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
@@ -209,12 +224,16 @@ fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) 
     let lags = slots.iter().map(|slot| (vec![&*slot.database, &*slot.name], slot.lag_seconds));
     let help = "Age of the oldest change that a slot's consumer may not have confirmed.";
     scrape.seconds_gauges("replication_slot_lag_seconds", help, &["database", "slot"], lags);
+
     let count = |state: &str| subscriptions.iter().filter(|subscription| subscription.state == state).count() as u64;
     let counts = SUBSCRIPTION_STATES.map(|state| (vec![state], count(state)));
     scrape.gauges("subscriptions", "Subscriptions by state.", &["state"], &counts);
-    let lags = subscriptions.iter().map(|one| (vec![&*one.database, &*one.name], one.lag_seconds));
+    let lags = subscriptions
+        .iter()
+        .map(|subscription| (vec![&*subscription.database, &*subscription.name], subscription.lag_seconds));
     let help = "How far a subscription is behind its publisher.";
     scrape.seconds_gauges("subscription_lag_seconds", help, &["database", "subscription"], lags);
+
     let is_failing = backup.as_ref().is_some_and(|backup| backup.error.is_some());
     scrape.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
     let lags = backup.iter().map(|backup| (vec![], backup.lag_seconds));
@@ -251,6 +270,7 @@ fn add_follower_read_metrics(scrape: &ScrapeRegistry, counts: &kv::FollowerReads
     let description =
         "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
     scrape.counters("past_reads_total", description, &["outcome"], &values);
+
     let description = "Current reads by key that this node's follower replicas served under a read lease.";
     scrape.counter("follower_lease_reads_total", description, load(&counts.under_lease));
 }
@@ -292,7 +312,9 @@ impl ScrapeRegistry {
     ) {
         self.register(GaugeVec::new(opts(name, help), labels), |gauges| {
             for (label_values, seconds) in values {
-                seconds.into_iter().for_each(|seconds| gauges.with_label_values(&label_values).set(seconds));
+                if let Some(seconds) = seconds {
+                    gauges.with_label_values(&label_values).set(seconds);
+                }
             }
         });
     }
@@ -321,9 +343,11 @@ mod tests {
             timestamps: 90,
             ..Default::default()
         };
+
         let scrape = ScrapeRegistry::default();
         add_pd_metrics(&scrape, &counts);
         let text = TextEncoder::new().encode_to_string(&scrape.0.gather()).expect("text");
+
         for line in [
             "flaredb_pd_operators_running{rule=\"balance-region\"} 2",
             "flaredb_pd_operators_total{outcome=\"done\",rule=\"admin\"} 3",

@@ -131,6 +131,7 @@ impl Server {
         let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Listeners::bind(&mut settings).await?;
+
         let tasks = Tasks::default();
         let routes = Arc::<Routes>::default();
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
@@ -148,6 +149,7 @@ impl Server {
         let threads =
             StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), storage.failure_callback());
         let threads = Arc::new(threads);
+
         let drivers = Drivers {
             engine,
             log,
@@ -162,6 +164,7 @@ impl Server {
             cpu: cpu_probe(),
             version,
         };
+
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);
         kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
@@ -210,11 +213,13 @@ impl Server {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
+
         self.tasks.run("SQL port", self.sql_listener.clone().serve(sql));
         if let Some(flight) = flight {
             let serving = flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
             self.tasks.run("Flight SQL port", serving);
         }
+
         self.tasks.run("statement probe", self.sql_listener.clone().probe());
         console_api::start_recording(&self.console);
         self.tasks.run("log of lock waits", self.sql_listener.clone().log_lock_waits());
@@ -229,6 +234,7 @@ impl Server {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
         self.join_query_workers();
+
         let gateway = Gateway::new(GatewayConfig {
             client: self.node.client(),
             pd: Arc::new(self.node.pd_client()),
@@ -238,6 +244,7 @@ impl Server {
             spill: self.query_engines.1.clone(),
             background: background::runtime(pg::stack::THREAD_STACK_BYTES).ok(),
         });
+
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
         while let Err(error) = sql_node.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
@@ -252,11 +259,13 @@ impl Server {
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.trusts_until_password(),
         });
+
         let address = settings.advertise.clone();
         let tls = self.tls.clone();
         let routes = self.routes.clone();
         let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
+
         self.node.serve_gateway(gateway.clone());
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
 
@@ -301,18 +310,19 @@ impl Server {
                 "starting: this node has not found its cluster yet"
             }
         })?;
+
         if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
         }
         if gateway.check_connected().is_err() {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
+
         self.sql_listener.readiness()?;
         if self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
-            Err("no quorum: too few replicas answer for a region that this node has led")
-        } else {
-            Ok(())
+            return Err("no quorum: too few replicas answer for a region that this node has led");
         }
+        Ok(())
     }
 
     /// Asks PD for the status of the cluster. Fails if this node has not joined a cluster yet.
@@ -355,6 +365,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
         tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");
     }
+
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(pg::stack::THREAD_STACK_BYTES)
@@ -466,6 +477,7 @@ fn disk_probe(path: std::path::PathBuf) -> std::io::Result<DiskProbe> {
         rustix::fs::statvfs(&path)
             .map(|s| DiskSpace { capacity_bytes: s.f_blocks * s.f_frsize, available_bytes: s.f_bavail * s.f_frsize })
     };
+
     // The last known disk space, and whether the last `statvfs` call succeeded.
     let last = Mutex::new((disk_space()?, true));
     Ok(Arc::new(move || {

@@ -73,15 +73,16 @@ impl PreauthListener {
             && let Some(busiest) = waiting
                 .values_mut()
                 .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())))
-            && let Some((_, evicted)) = busiest.pop_first()
+            && let Some((_, eviction_token)) = busiest.pop_first()
         {
-            evicted.cancel();
+            eviction_token.cancel();
         }
+
         self.last_number += 1;
         let number = self.last_number;
-        let evicted = CancellationToken::new();
-        waiting.entry(address.ip()).or_default().insert((false, number), evicted.clone());
-        PreauthPermit { address, id: number, eviction_token: evicted, connections: self.connections.clone() }
+        let eviction_token = CancellationToken::new();
+        waiting.entry(address.ip()).or_default().insert((false, number), eviction_token.clone());
+        PreauthPermit { address, id: number, eviction_token: eviction_token, connections: self.connections.clone() }
     }
 }
 
@@ -100,11 +101,13 @@ impl PreauthPermit {
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if let Some(permits) = self.connections.lock().get_mut(&self.address.ip())
-            && let Some(evicted) = permits.remove(&(false, self.id))
+            && let Some(eviction_token) = permits.remove(&(false, self.id))
         {
-            permits.insert((true, self.id), evicted);
+            permits.insert((true, self.id), eviction_token);
         }
+
         stream.set_nodelay(true)?;
         Ok(first[0])
     }
@@ -138,12 +141,14 @@ mod tests {
         let other = enter(1);
         let logged_in = enter(2);
         logged_in.leave();
+
         let flood = [2; 5].map(enter);
         assert_eq!(
             flood.each_ref().map(|permit| permit.eviction_token.is_cancelled()),
             [true, true, true, false, false]
         );
         assert!(!other.eviction_token.is_cancelled() && !logged_in.eviction_token.is_cancelled());
+
         drop((other, flood));
         assert!(preauth.connections.lock().is_empty());
     }

@@ -130,9 +130,11 @@ pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>) -> io::Result
     let mut stream = connect_tcp(relay).await?;
     stream.write_u8(MARKER).await?;
     let mut socket = tls_handshake(Box::new(stream), relay, tls).await?;
+
     let length = u16::try_from(target.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_be_bytes()[..], target.as_bytes()].concat()).await?;
     socket.flush().await?;
+
     match socket.read_u8().await {
         Ok(MARKER) => Ok(socket),
         _ => Err(io::Error::other(format!("the relay {relay} has not connected to {target}"))),
@@ -146,12 +148,14 @@ pub async fn serve(mut caller: Box<dyn Socket>, is_store: impl Fn(&str) -> bool)
         let mut target = vec![0; usize::from(caller.read_u16().await?)];
         caller.read_exact(&mut target).await?;
         let target = String::from_utf8(target).ok().filter(|target| is_store(target));
+
         let stream = connect_tcp(&target.ok_or_else(|| io::Error::other("the target is no store"))?).await?;
         caller.write_u8(MARKER).await?;
         caller.flush().await?;
         Ok::<_, io::Error>(stream)
     };
     let (from_target, to_target) = timeout(CONNECT_TIMEOUT, connecting).await??.into_split();
+
     let (from_caller, to_caller) = tokio::io::split(caller);
     tokio::select! {
         end = copy(from_caller, to_target) => end,

@@ -35,6 +35,7 @@ impl TcpInfo {
         if unsafe { libc::getsockopt(descriptor, libc::IPPROTO_TCP, libc::TCP_INFO, buffer, &raw mut length) } != 0 {
             return Err(io::Error::last_os_error());
         }
+
         Ok(TcpInfo {
             is_established: info.tcpi_state == ESTABLISHED,
             unanswered: info.tcpi_retransmits.max(info.tcpi_probes),

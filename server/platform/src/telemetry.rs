@@ -29,6 +29,7 @@ static EXPORT: OnceLock<(SdkTracerProvider, tokio::runtime::Runtime)> = OnceLock
 /// Spans leave in batches from a bounded queue, which drops them while the collector is away.
 pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(endpoint: &str) -> anyhow::Result<impl Layer<S> + use<S>> {
     anyhow::ensure!(endpoint.starts_with("http://"), "--otlp-endpoint {endpoint:?} is not http://HOST:PORT");
+
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("otlp").enable_all().build()?;
     let exporter = {
@@ -39,6 +40,7 @@ pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(endpoint: &str) -> anyhow::
         .with_batch_exporter(exporter.with_context(|| format!("--otlp-endpoint {endpoint:?}"))?)
         .with_resource(Resource::builder().with_service_name("flaredb").build())
         .build();
+
     let tracer = EXPORT.get_or_init(|| (provider, runtime)).0.tracer("flaredb");
     let layer = tracing_opentelemetry::layer().with_tracer(tracer).with_location(false).with_threads(false);
     Ok(layer.with_tracked_inactivity(false).with_filter(Targets::new().with_target(TARGET, Level::TRACE)))

@@ -23,18 +23,19 @@ impl Backend<'_> {
     /// libpq would close the connection. One with a character that the client's encoding lacks is replaced with
     /// a report of 22P05: an error for an error, and otherwise a warning.
     pub fn message(&mut self, message: impl Message) {
-        let at = self.0.len();
+        let start = self.0.len();
         // Encoding fails if the message is too long. Remove the type byte, which `pgwire` has already written by then.
         if message.encode(self.0).is_err() {
-            self.0.truncate(at);
+            self.0.truncate(start);
         }
-        if let Err(error) = super::recode::to_client(self.0, at, self.1) {
-            let severity = match &self.0[at..] {
+
+        if let Err(error) = super::recode::to_client(self.0, start, self.1) {
+            let severity = match &self.0[start..] {
                 [b'E', _, _, _, _, fields @ ..] if fields.starts_with(b"SFATAL") => Severity::Fatal,
                 [b'E', ..] => Severity::Error,
                 _ => Severity::Warning,
             };
-            self.0.truncate(at);
+            self.0.truncate(start);
             self.report(&error.with_severity(severity));
         }
     }
@@ -85,6 +86,7 @@ impl Backend<'_> {
         let present_fields =
             fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
         let fields = present_fields.map(|(field, value)| (field, replace_nul_bytes(value))).collect();
+
         match report.severity {
             Severity::Error | Severity::Fatal => self.message(ErrorResponse::new(fields)),
             _ => self.message(NoticeResponse::new(fields)),

@@ -115,6 +115,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 break end;
             }
         };
+
         let report = match &end {
             MessageError::Terminate | MessageError::Disconnection => None,
             MessageError::Statement(error) => Some(error.clone()),
@@ -126,6 +127,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if let Some(report) = report {
             self.stream.say().report(&report);
         }
+
         self.session.close().await;
     }
 
@@ -136,6 +138,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let frame = self.next_message().await?;
         // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
+
         let kind = frame.kind();
         let is_extended = frame.is_extended();
         if kind == b'F' && !self.ignore_till_sync {
@@ -144,14 +147,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if self.ignore_till_sync && !matches!(kind, b'S' | b'X') {
             return Ok(());
         }
-        let done = match self.check_message_type(kind).and_then(|()| self.decode(frame)) {
+
+        let outcome = match self.check_message_type(kind).and_then(|()| self.decode(frame)) {
             Ok(message) => {
-                let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
-                done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into()))
+                let outcome = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
+                outcome.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into()))
             }
             Err(malformed) => Err(malformed),
         };
-        match done {
+        match outcome {
             Err(MessageError::Statement(error)) => {
                 self.session.fail_message(is_extended);
                 Box::pin(self.session.await_lock_release()).await;
@@ -160,6 +164,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             Err(end) => return Err(end),
             Ok(()) => {}
         }
+
         if matches!(kind, b'Q' | b'S') {
             self.write_ready_for_query();
         }
@@ -181,14 +186,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if let Some(frame) = self.stream.buffered()? {
             return Ok(frame);
         }
+
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
-        let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
+        let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
         if gateway::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
+
         let backend = Arc::clone(self.session.backend());
         let limit = self.session.idle_limit().filter(|_| at_rest);
         let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());
@@ -203,11 +210,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             tokio::select! {
                 biased;
                 message = message => return message?.ok_or(MessageError::Disconnection),
-                _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
+                _ = self.phase.wait_for(is_over) => return Err(MessageError::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.ignore_till_sync => {}
                 error = &mut idle => return Err(MessageError::Statement(error)),
             }
+
             self.write_notifications();
             self.stream.flush().await?;
         }
@@ -229,11 +237,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if error.severity == catalog::error::Severity::Fatal {
             return Err(MessageError::Statement(error));
         }
+
         if error.sqlstate == catalog::error::SqlState::INTERNAL_ERROR {
             tracing::warn!(reason = %error.message, "a statement failed with XX000");
         }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
         self.session.count_error(&error);
+
         self.write_notices();
         self.stream.say().report(&error);
         self.stream.flush_before_read();
@@ -247,10 +257,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 if self.session.backend().is_walsender() && Box::pin(self.replication_command(&query.query)).await? {
                     return Ok(());
                 }
-                let began = Instant::now();
+                let started_at = Instant::now();
                 let span = trace::statement_span(&self.session);
-                let done = self.run_simple_query(&query.query).instrument(span.clone()).await;
-                return self.record_statement(None, began, span, done);
+                let outcome = self.run_simple_query(&query.query).instrument(span.clone()).await;
+                return self.record_statement(None, started_at, span, outcome);
             }
             PgWireFrontendMessage::Parse(parse) => {
                 self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
@@ -296,8 +306,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     /// Handles a FunctionCall message, which ends with ReadyForQuery like a Query. An error ends the connection.
     async fn handle_function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
-        let done = AssertUnwindSafe(pin!(self.run_function_call(frame))).catch_unwind().await;
-        match done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into())) {
+        let outcome = AssertUnwindSafe(pin!(self.run_function_call(frame))).catch_unwind().await;
+        match outcome.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into())) {
             Err(MessageError::Statement(error)) => {
                 self.session.fail_message(false);
                 self.session.await_lock_release().await;
@@ -305,6 +315,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             }
             other => other?,
         }
+
         self.write_ready_for_query();
         Ok(self.stream.relieve().await?)
     }
@@ -315,6 +326,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             frame.function_call()?;
         let formats = parse_formats(&codes)?;
         let result_format = Format::from_code(result_format)?;
+
         let value =
             self.session.function_call(session::FunctionCall { function, formats, arguments, result_format }).await?;
         self.write_notices();
@@ -328,6 +340,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let portal = name_or_unnamed(&bind.portal_name);
         let statement = name_or_unnamed(&bind.statement_name);
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
+
         // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
         // Execute may not need one.
         if !self.stream.executes_next(portal).await? {
@@ -377,27 +390,29 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.send_results(&[]).await
     }
 
-    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `done` is the message's
+    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `outcome` is the message's
     /// result, which is returned unchanged.
     fn record_statement(
         &self,
         portal: Option<&str>,
-        began: Instant,
+        started_at: Instant,
         span: Span,
-        done: Result<(), MessageError>,
+        outcome: Result<(), MessageError>,
     ) -> Result<(), MessageError> {
-        let elapsed = began.elapsed();
+        let elapsed = started_at.elapsed();
         self.counters.statement_seconds.observe(elapsed.as_secs_f64());
-        let error = if let Err(MessageError::Statement(error)) = &done { Some(error) } else { None };
+
+        let error = if let Err(MessageError::Statement(error)) = &outcome { Some(error) } else { None };
         self.session.log().duration(portal, elapsed, error);
         if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {
             self.counters.conflicts.fetch_add(1, Ordering::Relaxed);
         }
+
         if !span.is_none() {
             span.record("db.query.text", self.session.log().statement_text());
             span.record("db.response.status_code", error.map_or("00000", |error| error.sqlstate.0));
         }
-        done
+        outcome
     }
 
     /// Sends the results of the session's current query or portal.
@@ -433,7 +448,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 }
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {
-                    messages.iter().for_each(|data| say.copy_data(data));
+                    for data in messages.iter() {
+                        say.copy_data(data);
+                    }
                     self.stream.relieve().await?;
                 }
                 Step::CopyEnd => say.message(CopyDone::new()),
@@ -452,6 +469,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
                 return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message).fatal().into());
             }
+
             match self.decode(frame)? {
                 PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
@@ -478,9 +496,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if status == TransactionStatus::Idle {
             self.write_notifications();
         }
+
         let mut say = self.stream.say();
-        self.session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));
+        for (name, value) in self.session.take_parameter_changes().iter() {
+            say.parameter_status(name, value);
+        }
         say.ready(status);
+
         self.stream.flush_before_read();
         self.at_rest = true;
     }

@@ -129,6 +129,7 @@ impl Frame {
         if !is_short && !LONG_KINDS.contains(kind) {
             return Err(BadFrame::UnknownType(*kind));
         }
+
         let Some(length) = buffer.get(1..HEADER_BYTES) else { return Ok(None) };
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
         let frame = match usize::try_from(length) {
@@ -138,7 +139,11 @@ impl Frame {
         if frame > MESSAGE_BYTES_MAX {
             return Err(BadFrame::TooLong(frame));
         }
-        Ok((buffer.len() >= frame).then(|| Frame(buffer.split_to(frame))))
+
+        if buffer.len() < frame {
+            return Ok(None);
+        }
+        Ok(Some(Frame(buffer.split_to(frame))))
     }
 
     /// Validates and decodes a FunctionCall message.
@@ -146,13 +151,16 @@ impl Frame {
         let bytes = self.0.freeze();
         let mut body = BodyReader(&bytes[HEADER_BYTES..]);
         let function = u32::from_be_bytes(body.take(4)?.try_into().expect("four bytes"));
+
         let formats =
             (0..body.read_int16()?).map(|_| body.read_int16().map(|code| code as i16)).collect::<Result<_, _>>()?;
         let arguments = (0..body.read_int16()?)
             .map(|_| body.read_parameter().map(|value| value.map(|value| bytes.slice_ref(value))));
         let arguments = arguments.collect::<Result<_, _>>()?;
+
         let result_format = body.read_int16()? as i16;
-        body.expect_end().map(|()| FunctionCall { function, formats, arguments, result_format })
+        body.expect_end()?;
+        Ok(FunctionCall { function, formats, arguments, result_format })
     }
 
     /// The message's type byte.
@@ -211,12 +219,17 @@ pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
         }
         rest = rest.get(announced(rest)..)?;
     }
+
     if *rest.first()? != b'E' {
         return Some(false);
     }
+
     let name = rest.get(HEADER_BYTES..)?;
-    let is_same = name.iter().zip(portal.bytes().chain([0])).all(|(found, expected)| *found == expected);
-    (!is_same || name.len() > portal.len()).then_some(is_same)
+    let is_same = name.iter().zip(portal.bytes().chain([0])).all(|(byte, expected)| *byte == expected);
+    if is_same && name.len() <= portal.len() {
+        return None;
+    }
+    Some(is_same)
 }
 
 /// Splits the next startup packet off `buffer` and decodes it; `None` while it is incomplete. The result is an
@@ -230,6 +243,7 @@ pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, B
     if buffer.len() < length {
         return Ok(None);
     }
+
     let mut packet = buffer.split_to(length);
     let encryption = SslRequest::is_ssl_request_packet(&packet) || GssEncRequest::is_gss_enc_request_packet(&packet);
     let lengths = if encryption {
@@ -243,6 +257,7 @@ pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, B
     if !lengths.contains(&length) {
         return Err(BadStartup::Length);
     }
+
     PgWireFrontendMessage::decode(&mut packet, &decode_context(encryption, true)).map_err(|_| BadStartup::Layout)
 }
 

@@ -68,6 +68,7 @@ fn set_options(socket: &OwnedFd, settings: ConnectionSettings) {
     // The kernel probes a client that has stopped reading ever more rarely, up to two minutes apart. An older kernel
     // refuses to change that.
     let _ = limit_backoff(socket.as_fd(), settings.silence_limit() / (2 * u32::from(UNANSWERED_MIN)));
+
     let set = || -> io::Result<()> {
         sockopt::set_tcp_keepintvl(socket, settings.keepalive_interval.min(KEEPALIVE_TIME_MAX))?;
         sockopt::set_tcp_keepcnt(socket, settings.keepalive_count.min(KEEPALIVE_COUNT_MAX))?;
@@ -100,6 +101,7 @@ async fn monitor(socket: Arc<OwnedFd>, mut changes: watch::Receiver<ConnectionSe
             () = SystemClock.sleep(pause.clamp(PAUSE_MIN, KEEPALIVE_TIME_MAX)) => false,
         };
         let Some(mut info) = TcpInfo::of(socket.as_fd()).ok().filter(|_| !is_over) else { return };
+
         let settings = *changes.borrow();
         if is_client_unresponsive(info, settings) {
             // This wakes a session that reads or writes. It fails only if the connection has ended already.
@@ -126,10 +128,12 @@ mod tests {
             user_timeout_ms: 0,
             check_interval: Some(second),
         };
+
         let slow = TcpInfo { is_established: true, unanswered: 1, since_ack: 60 * second, since_data: 60 * second };
         assert!(!is_client_unresponsive(slow, settings) && !should_cancel_statement(slow, settings));
         assert!(is_client_unresponsive(TcpInfo { unanswered: 2, ..slow }, settings));
         assert!(!is_client_unresponsive(TcpInfo { unanswered: 2, since_ack: 3 * second, ..slow }, settings));
+
         let closed = TcpInfo { is_established: false, ..slow };
         assert!(should_cancel_statement(closed, settings));
         assert!(!should_cancel_statement(TcpInfo { since_data: second / 2, ..closed }, settings));

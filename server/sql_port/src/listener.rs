@@ -289,9 +289,11 @@ impl SqlListener {
         let deadline = Instant::now() + self.config.startup_deadline;
         // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
         let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
+
         let socket = Arc::new(stream.as_fd().try_clone_to_owned()?);
         let mut stream = Socket::new(stream);
         let mut caller = Caller { permit, certificate: None, tls: None, deadline };
+
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
@@ -301,6 +303,7 @@ impl SqlListener {
             }
             stream = wire.into_stream();
         }
+
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
             timeout_at(deadline, caller.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
@@ -309,15 +312,11 @@ impl SqlListener {
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
+
         caller.tls = Some(accepted.binding);
         caller.certificate = accepted.subject.map(|subject| subject.name);
-        self.serve_client(
-            &mut MessageStream::new(accepted.stream, self.large_message_memory.clone()),
-            &caller,
-            &socket,
-        )
-        .boxed()
-        .await;
+        let mut wire = MessageStream::new(accepted.stream, self.large_message_memory.clone());
+        self.serve_client(&mut wire, &caller, &socket).boxed().await;
         Ok(())
     }
 
@@ -343,14 +342,12 @@ impl SqlListener {
                 wire.say().report(&error.fatal());
             }
         }
-        let _ = tokio::time::timeout(
-            self.config.startup_deadline,
-            caller.permit.unless_evicted(async {
-                wire.close().await;
-                Ok(())
-            }),
-        )
-        .await;
+
+        let close = async {
+            wire.close().await;
+            Ok(())
+        };
+        let _ = tokio::time::timeout(self.config.startup_deadline, caller.permit.unless_evicted(close)).await;
         false
     }
 
@@ -374,11 +371,13 @@ impl SqlListener {
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
+
         let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
         let session = startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)?;
         let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
         session.log().connection(&caller.permit.address.to_string(), transport);
         caller.permit.leave();
+
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
         let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();

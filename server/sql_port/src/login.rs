@@ -83,11 +83,16 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
                 .await?
                 .into_password()
                 .map_err(|_| protocol_violation("malformed password message"))?;
+
             let is_right = hash.accepts(&salt, &answer.password);
             throttle_attempt(throttle, address, user, is_right).await?;
-            return if is_right { Ok(Some(format!("md5:{user}"))) } else { Err(wrong_password(user)) };
+            if !is_right {
+                return Err(wrong_password(user));
+            }
+            return Ok(Some(format!("md5:{user}")));
         }
     };
+
     let scram = caller.tls.clone().unwrap_or_default();
     let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
@@ -144,6 +149,7 @@ async fn read_auth_response<S: AsyncRead + AsyncWrite + Unpin>(
     if kind != MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY {
         return Err(protocol_violation(format!("expected SASL response, got message type {kind}")));
     }
+
     match wire.message().await?.ok_or(StartupFailure::Silent)?.decode() {
         Ok(PgWireFrontendMessage::PasswordMessageFamily(response)) => Ok(response),
         _ => Err(protocol_violation("malformed SASL response")),

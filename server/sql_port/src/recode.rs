@@ -32,6 +32,7 @@ fn convert_strings(
     let take = |bytes: usize, rest: &mut &[u8], out: &mut BytesMut| {
         out.put_slice(rest.split_off(..bytes.min(rest.len())).unwrap_or_default());
     };
+
     take(HEADER_BYTES + before, &mut rest, &mut out);
     for _ in 0..count {
         let Some(end) = rest.iter().position(|byte| *byte == 0) else { break };
@@ -39,6 +40,7 @@ fn convert_strings(
         take(1 + after, &mut rest, &mut out);
     }
     out.put_slice(rest);
+
     let length = u32::try_from(out.len() - 1).expect("a message is shorter than 4 GiB");
     out[1..HEADER_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(out)
@@ -54,6 +56,7 @@ pub fn from_client(message: BytesMut, encoding: Encoding) -> Result<BytesMut, Sq
         b'D' | b'C' => (1, 1),
         _ => return Ok(message),
     };
+
     convert_strings(&message, StringLayout { prefix_bytes: before, max_strings: count, suffix_bytes: 0 }, |text| {
         Ok(encoding.decode(text)?)
     })
@@ -69,6 +72,7 @@ pub fn to_client(out: &mut BytesMut, start: usize, encoding: Encoding) -> Result
         Some(b'T') => (2, COLUMN_BYTES),
         _ => return Ok(()),
     };
+
     let strings = StringLayout { prefix_bytes: before, max_strings: usize::MAX, suffix_bytes: after };
     let message = convert_strings(&out[start..], strings, |text| Ok(encoding.encode(text)?))?;
     out.truncate(start);

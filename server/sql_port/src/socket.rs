@@ -59,6 +59,7 @@ impl Socket {
             stream.set_read_timeout(Some(BLOCKING_TIMEOUT))?;
             stream.set_nonblocking(false)?;
         }
+
         let stream = self.blocking_stream.as_mut().ok_or(ErrorKind::NotConnected)?;
         gateway::thread::end_slice();
         let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(self.read_bytes)))?;
@@ -82,6 +83,7 @@ impl AsyncRead for Socket {
                 result => return Poll::Ready(result),
             }
         }
+
         let polled = self.register()?.poll_read(context, buffer);
         self.is_silent &= polled.is_pending();
         polled

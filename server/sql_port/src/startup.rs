@@ -95,6 +95,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
             Some(_) => wire.send_byte(SslResponse::BYTE_REFUSE).await?,
         }
     }
+
     let error = SqlError::new(SqlState::PROTOCOL_VIOLATION, "too many encryption requests before the startup packet");
     Err(StartupFailure::Refused(error.fatal()))
 }
@@ -167,6 +168,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         is_internal: false,
         system_user,
     };
+
     let mut session = sql_node.connect(startup)?;
     let secret = generate_cancel_key(hello.protocol_number_minor);
     session.backend().set_secret(secret.clone());
@@ -174,7 +176,9 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     wire.encoding = session.client_encoding();
     let mut say = wire.say();
     say.message(Authentication::Ok);
-    session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));
+    for (name, value) in session.take_parameter_changes().iter() {
+        say.parameter_status(name, value);
+    }
     say.key_data(session.backend().pid, secret);
     Ok(session)
 }

@@ -128,6 +128,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
             if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
             }
+
             self.admit_long_message()?;
             if self.flush_due {
                 self.flush().await?;
@@ -144,6 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         poll_fn(|context| -> Poll<Result<DuplexEvent, WireError>> {
             // Ignore a failed write. Reading fails too, but only after the last messages that the client has sent.
             drop(pin!(self.flush()).poll(context));
+
             loop {
                 if let Some(frame) = self.buffered()? {
                     return Poll::Ready(Ok(DuplexEvent::Message(frame)));
@@ -285,11 +287,13 @@ mod tests {
         let (mut client, server) = duplex(1 << 16);
         let mut wire = MessageStream::new(server, MessageBudget::new(1 << 20));
         client.write_all(b"S\0\0\0\x04S\0\0\0\x04X\0\0").await.unwrap();
+
         for _ in 0..2 {
             assert_eq!(wire.message().await.unwrap(), Some(frame(b"S\0\0\0\x04")));
             wire.say().message(ParseComplete::new());
             wire.flush_before_read();
         }
+
         let next = wire.message();
         let mut got = [0; 10];
         tokio::pin!(next);
@@ -318,9 +322,11 @@ mod tests {
         wire.say().copy_data(&vec![0; 2 * OUTPUT_BYTES_HIGH]);
         client.write_all(b"c\0\0\0\x04").await.unwrap();
         assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Message(frame(b"c\0\0\0\x04")));
+
         let mut read = vec![0; OUTPUT_BYTES_HIGH];
         let (event, _) = tokio::join!(wire.exchange(), client.read_exact(&mut read));
         assert_eq!(event.unwrap(), DuplexEvent::Room);
+
         client.write_all(b"X\0\0\0\x04").await.unwrap();
         drop(client);
         assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Message(frame(b"X\0\0\0\x04")));
@@ -336,13 +342,16 @@ mod tests {
         first.write_all(&announce).await.unwrap();
         let reading = tokio::time::timeout(std::time::Duration::ZERO, one.message());
         assert!(reading.await.is_err(), "the rest has not come");
+
         let (mut second, server) = duplex(1 << 20);
         let mut two = MessageStream::new(server, budget);
         second.write_all(&announce).await.unwrap();
         assert!(matches!(two.message().await, Err(WireError::Crowded(_))));
+
         first.write_all(&vec![0; (700 << 10) - 4]).await.unwrap();
         let whole = [&announce[..], &vec![0; (700 << 10) - 4]].concat();
         assert_eq!(one.message().await.unwrap(), Some(frame(&whole)));
+
         first.write_all(b"S").await.unwrap();
         drop(first);
         assert_eq!(one.message().await.unwrap(), None);

@@ -44,16 +44,20 @@ fn protocol_violation(reason: impl std::fmt::Display) -> SqlError {
 /// Converts an ErrorResponse.
 pub(super) fn server_error(body: &ErrorResponseBody) -> SqlError {
     let field = |kind: u8| {
-        let found = body.fields().find(|field| Ok(field.type_() == kind)).ok().flatten();
-        found.map(|field| String::from_utf8_lossy(field.value_bytes()).into_owned())
+        let field = body.fields().find(|field| Ok(field.type_() == kind)).ok().flatten();
+        field.map(|field| String::from_utf8_lossy(field.value_bytes()).into_owned())
     };
+
     let code = field(b'C').filter(|code| code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     let mut error =
         SqlError::new(code.as_deref().map_or(SqlState::INTERNAL_ERROR, sqlstate), field(b'M').unwrap_or_default());
     if let Some(detail) = field(b'D') {
         error = error.with_detail(detail);
     }
-    field(b'H').into_iter().fold(error, |error, hint| error.with_hint(hint))
+    if let Some(hint) = field(b'H') {
+        error = error.with_hint(hint);
+    }
+    error
 }
 
 impl ReplicationConnection {
@@ -110,6 +114,7 @@ impl Connection for ReplicationConnection {
 
     async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>> {
         self.write(|message| frontend::query(sql, message)).await?;
+
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut error = None::<SqlError>;
@@ -120,22 +125,20 @@ impl Connection for ReplicationConnection {
             if bytes > MAX_ANSWER_BYTES {
                 return Err(protocol_violation("the answer to a query is too long"));
             }
+
             // CopyOutResponse or CopyBothResponse.
             if matches!(tag, b'H' | b'W') {
                 self.input.advance(length);
                 self.is_streaming = tag == b'W';
                 return Ok(rows);
             }
+
             match self.read().await? {
                 Message::DataRow(row) => {
                     let text =
                         |range: std::ops::Range<usize>| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
-                    rows.push(
-                        row.ranges()
-                            .map(|range| Ok(range.map(text)))
-                            .collect::<TextRow>()
-                            .map_err(protocol_violation)?,
-                    );
+                    let values = row.ranges().map(|range| Ok(range.map(text))).collect::<TextRow>();
+                    rows.push(values.map_err(protocol_violation)?);
                 }
                 Message::ErrorResponse(body) => error = Some(server_error(&body)),
                 Message::ReadyForQuery(_) => return error.map_or(Ok(rows), Err),
@@ -147,6 +150,7 @@ impl Connection for ReplicationConnection {
     async fn receive(&mut self) -> SqlResult<Option<Vec<Bytes>>> {
         loop {
             self.wait_for_message().await?;
+
             let mut contents = Vec::new();
             while let Ok(Some((b'd', length))) = self.peek_header() {
                 contents.push(self.input.split_to(length).freeze().slice(HEADER_BYTES..));
@@ -154,6 +158,7 @@ impl Connection for ReplicationConnection {
             if !contents.is_empty() {
                 return Ok(Some(contents));
             }
+
             match self.read().await? {
                 Message::ErrorResponse(body) => return Err(server_error(&body)),
                 Message::CopyDone | Message::CommandComplete(_) if self.is_streaming => return Ok(None),

@@ -55,15 +55,16 @@ pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResul
     let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
     let ports = config.get_ports();
     let mut reasons = Vec::new();
-    for (at, host) in config.get_hosts().iter().enumerate() {
-        let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+    for (index, host) in config.get_hosts().iter().enumerate() {
+        let port = ports.get(index).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
         let candidate =
-            HostCandidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
+            HostCandidate { config, host, address: config.get_hostaddrs().get(index).map(|ip| ip.to_string()), port };
         let error = match tokio::time::timeout(limit, candidate.connect(&tls)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error.message.clone(),
             Err(_) => "timeout expired".to_owned(),
         };
+
         let name = match host {
             Host::Tcp(name) => name.clone(),
             Host::Unix(folder) => folder.display().to_string(),
@@ -101,13 +102,17 @@ impl HostCandidate<'_> {
             }
             outcome => outcome?,
         };
+
         let (expected, reason) = match self.config.get_target_session_attrs() {
             TargetSessionAttrs::ReadWrite => ("off", "session is read-only"),
             TargetSessionAttrs::ReadOnly => ("on", "session is not read-only"),
             _ => return Ok(connection),
         };
         let rows = connection.query("SHOW transaction_read_only").await?;
-        if rows.concat() == [Some(expected.to_owned())] { Ok(connection) } else { Err(connection_failure(reason)) }
+        if rows.concat() != [Some(expected.to_owned())] {
+            return Err(connection_failure(reason));
+        }
+        Ok(connection)
     }
 
     /// Opens the socket, with TLS if `tls` is given and the server agrees. Returns it with the hash of the server's
@@ -126,6 +131,7 @@ impl HostCandidate<'_> {
                 return Ok((Box::new(socket), None));
             }
         };
+
         let mut socket = TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port))
             .await
             .map_err(connection_failure)?;
@@ -138,6 +144,7 @@ impl HostCandidate<'_> {
             sockopt::set_tcp_keepidle(&socket, idle).map_err(connection_failure)?;
             sockopt::set_tcp_keepintvl(&socket, interval).map_err(connection_failure)?;
         }
+
         let Some(tls) = tls else { return Ok((Box::new(socket), None)) };
         if self.config.get_ssl_negotiation() != SslNegotiation::Direct {
             socket.write_all(&SSL_REQUEST).await.map_err(connection_failure)?;
@@ -147,6 +154,7 @@ impl HostCandidate<'_> {
                 _ => return Err(connection_failure("server does not support SSL, but SSL was required")),
             }
         }
+
         *has_tls = true;
         let name = ServerName::try_from(name.clone()).map_err(connection_failure)?;
         let socket = TlsConnector::from(Arc::clone(tls)).connect(name, socket).await.map_err(connection_failure)?;
@@ -157,6 +165,7 @@ impl HostCandidate<'_> {
     async fn log_in(&self, tls: Option<&Arc<ClientConfig>>, has_tls: &mut bool) -> SqlResult<ReplicationConnection> {
         let (socket, hash) = self.open(tls, has_tls).await?;
         let mut connection = ReplicationConnection::new(socket);
+
         let user = self.config.get_user().unwrap_or(DEFAULT_USER);
         let mut parameters = vec![
             ("user", user),
@@ -168,6 +177,7 @@ impl HostCandidate<'_> {
         parameters.extend(self.config.get_options().map(|options| ("options", options)));
         connection.write(|message| frontend::startup_message(parameters, message)).await?;
         self.authenticate(&mut connection, user, hash).await?;
+
         loop {
             match connection.read().await? {
                 Message::ParameterStatus(status) if status.name().is_ok_and(|name| name == "server_version") => {
@@ -191,6 +201,7 @@ impl HostCandidate<'_> {
         let password = || self.config.get_password().ok_or_else(|| connection_failure("no password supplied"));
         let must_bind = self.config.get_channel_binding() == config::ChannelBinding::Require;
         let unbound = || connection_failure("channel binding is required, but the server does not use it");
+
         match connection.read().await? {
             Message::AuthenticationSasl(_) => {
                 let (mechanism, binding) = if must_bind {
@@ -213,6 +224,7 @@ impl HostCandidate<'_> {
             }
             other => return Err(unexpected_message_error(other)),
         }
+
         match connection.read().await? {
             Message::AuthenticationOk => Ok(()),
             other => Err(unexpected_message_error(other)),
@@ -232,6 +244,7 @@ async fn run_scram_exchange(
         }
         other => return Err(unexpected_message_error(other)),
     }
+
     connection.write(|message| frontend::sasl_response(exchange.message(), message)).await?;
     match connection.read().await? {
         Message::AuthenticationSaslFinal(proof) => exchange.finish(proof.data()).map_err(connection_failure),

@@ -59,6 +59,7 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
                 CallStream { requests, responses: Box::pin(open(sent)).await?.into_inner() }
             }
         };
+
         let answer = stream.responses.message().await?.ok_or_else(ended)?;
         if is_small && answer.encoded_len() <= KEPT_MESSAGE_BYTES {
             self.return_idle(address, stream);
@@ -171,9 +172,11 @@ mod tests {
             let mut client = KvClient::new(channel.clone());
             streams.call("teller", KvRequest { header, body: None }, |sent| async move { client.call(sent).await })
         };
+
         call(None).await.unwrap();
         call(None).await.unwrap();
         assert_eq!(events.recv().await, Some("opened"));
+
         let mut waiting = Box::pin(call(Some(RequestHeader::default())));
         tokio::select! {
             answer = &mut waiting => panic!("{answer:?}"),
@@ -181,6 +184,7 @@ mod tests {
         }
         call(None).await.unwrap();
         assert_eq!(events.recv().await, Some("opened"));
+
         drop(waiting);
         assert_eq!(events.recv().await, Some("cancelled"));
     }

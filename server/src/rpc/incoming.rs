@@ -76,6 +76,7 @@ pub fn admitted(
     let accepted = stream::unfold(PreauthListener::new(listener, PREAUTH_CONNECTIONS), |mut preauth| async move {
         Some((preauth.accept().await, preauth))
     });
+
     let handshakes = accepted.map(move |(stream, permit)| {
         let tls = tls.clone();
         let slots = slots.clone();
@@ -88,6 +89,7 @@ pub fn admitted(
             let (socket, caller, marker) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
+
             let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
             match marker {
                 None => return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot })),
@@ -98,6 +100,7 @@ pub fn admitted(
             None
         }
     });
+
     // This limit must be higher than `PREAUTH_CONNECTIONS`. A stalled handshake is evicted only when a new connection
     // is accepted, so accepting must continue while all those slots are taken.
     handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
@@ -125,10 +128,12 @@ async fn authenticate(
     if marker.is_some() {
         stream.read_u8().await?;
     }
+
     let Some(tls) = tls else {
         let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
         return Ok((Box::new(stream), anybody, marker));
     };
+
     let accepted = tls.accept(stream, tls::GRPC).await?;
     let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
     Ok((Box::new(accepted.stream), subject, marker))

@@ -91,6 +91,7 @@ fn call_timeout(metadata: &MetadataMap) -> Result<Duration, Status> {
             _ => return None,
         })
     });
+
     let requested_timeout = parsed.ok_or_else(|| Status::invalid_argument("grpc-timeout is not digits and a unit"))?;
     Ok(requested_timeout.min(LONGEST_CALL))
 }
@@ -153,6 +154,7 @@ impl PublicKv for Services {
         let patience = call_timeout(request.metadata())?;
         let namespace = request.get_ref().namespace.clone().unwrap_or_default();
         self.authorize(&request, &namespace.name, &[Update])?;
+
         let mode = match namespace.mode() {
             NamespaceMode::Strong => Mode::Strong,
             NamespaceMode::Eventual => Mode::Eventual,
@@ -160,16 +162,19 @@ impl PublicKv for Services {
                 return Err(Status::invalid_argument("which mode? NAMESPACE_MODE_STRONG or NAMESPACE_MODE_EVENTUAL"));
             }
         };
+
         let created = with_timeout(patience, self.public_kv()?.create(&namespace.name, mode)).await?;
         Ok(Response::new(CreateNamespaceResponse { namespace: Some(to_wire(created)) }))
     }
 
     async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> RpcResult<ListNamespacesResponse> {
-        let found = with_timeout(call_timeout(request.metadata())?, self.public_kv()?.list()).await?;
+        let all_namespaces = with_timeout(call_timeout(request.metadata())?, self.public_kv()?.list()).await?;
         let mut namespaces = Vec::new();
-        for namespace in found {
+        for namespace in all_namespaces {
             let held_privileges = self.privileges(&request, &namespace.name)?;
-            namespaces.extend((held_privileges.select || held_privileges.update).then(|| to_wire(namespace)));
+            if held_privileges.select || held_privileges.update {
+                namespaces.push(to_wire(namespace));
+            }
         }
         Ok(Response::new(ListNamespacesResponse { namespaces }))
     }

@@ -51,6 +51,7 @@ where
                 Ok(admission) => admission,
                 Err(error) => return Ok(Status::unavailable(error.message.clone()).into_http()),
             };
+
             let response = service.oneshot(Request::from_parts(parts, body)).await?;
             let hold_admission = move |frame| {
                 let _ = &admission;
@@ -58,6 +59,7 @@ where
             };
             Ok(response.map(|body| Body::new(body.map_frame(hold_admission))))
         };
+
         let call = AbortOnDropHandle::new(threads.spawn(serve));
         call.map(|outcome| outcome.unwrap_or_else(|error| Ok(Status::internal(error.to_string()).into_http()))).boxed()
     }

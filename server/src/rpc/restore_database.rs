@@ -49,11 +49,13 @@ impl RemoteBackup {
             let step = Some(Step::Wanted(Wanted { ranges: ranges.iter().map(Into::into).collect() }));
             self.responses.send(Ok(RestoreDatabaseResponse { step })).await.map_err(|_| disconnected_error())?;
         }
+
         let content: Bytes = match self.receive().await? {
             RequestStep::Content(content) => content,
             RequestStep::End(_) => return Ok(None),
             RequestStep::Names(_) => return Err(disconnected_error()),
         };
+
         let run = on_thread(move || format::unpack(&content)).await;
         let run = run.map_err(|error| SqlError::new(SqlState::DATA_CORRUPTED, error.to_string()))?;
         Ok(Some(run.rows().map(|(key, value)| (run.bytes().slice_ref(key), run.bytes().slice_ref(value))).collect()))
@@ -74,6 +76,7 @@ async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<Res
     let RequestStep::Names(Names { database, new_name }) = backup.receive().await.map_err(sql_status)? else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
+
     tracing::info!(database, new_name, "the restore of a database begins");
     let created_roles = sql_node.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
     Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })

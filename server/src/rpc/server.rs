@@ -55,6 +55,7 @@ pub async fn serve(
         .register_encoded_file_descriptor_set(DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
+
     let kv = KvServer::new(services.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -73,6 +74,7 @@ pub async fn serve(
     let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
     let connections = admitted(listener, tls, services.node.clone(), services.tasks.clone());
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
+
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -110,6 +110,7 @@ impl Kv for Services {
                 }
             };
             kv::Spawn::spawn_bulk(&services.tasks, work.boxed());
+
             response.map(|response| {
                 let stopped = || RegionError::outcome_unknown("the node has stopped working on the request".to_owned());
                 response.unwrap_or_else(|_| KvResponse { region_error: Some(stopped()), ..KvResponse::default() })

@@ -52,6 +52,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
         let refusal = answer.map_err(|status| platform::channels::reason(&status))?.into_inner().refusal;
         if refusal.is_empty() { Ok(()) } else { Err(refusal) }
     };
+
     // This token tells `send_chunks` to stop sending the snapshot's data once the gRPC call has ended.
     let ended = CancellationToken::new();
     let limited = async {
@@ -60,6 +61,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     };
     let (fed, answer) = futures::join!(send_chunks(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
+
     // Report the transfer's outcome to the local store. If `send_chunks` failed, it has dropped the snapshot, and that
     // drop has already reported the failure.
     if let Ok(snapshot) = fed {
@@ -81,6 +83,7 @@ async fn send_chunks(
         if !matches!(sent, Some(Ok(()))) {
             break;
         }
+
         SystemClock.sleep(snapshot.pace().saturating_sub(SystemClock.now().since(start))).await;
         let (block, back) = run_blocking_io(move || (snapshot.next_block(), snapshot)).await?;
         snapshot = back;
@@ -98,6 +101,7 @@ pub(super) async fn receive(
         return Err("the stream does not begin with a head".into());
     };
     let mut receiving = begin(head)?;
+
     while let Some(kind) = next_chunk(&mut chunks).await? {
         let Kind::Block(block) = kind else { return Err("a second head".into()) };
         let (result, back) = run_blocking_io(move || (receiving.block(&block), receiving)).await?;
@@ -185,6 +189,7 @@ mod tests {
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let region = Region { id: RegionId(1), range: KeyRange::default(), epoch, peers: vec![peer(1), peer(2)] };
         bootstrap(&*engine, &*log, StoreId(id), &[region]).unwrap();
+
         let config = StoreConfig::new(StoreId(id), 1);
         let (_core, handle) = StoreCore::open(config, engine.clone(), log.clone(), Arc::new(SystemClock)).unwrap();
         let desk = Arc::new(CapturingTransport::default());
@@ -196,10 +201,12 @@ mod tests {
     fn outgoing(from: &Store, number: u64, index: u64) -> OutgoingSnapshot {
         let value = vec![7; 1 << 20];
         from.engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, "k".into(), value.into())] }).unwrap();
+
         let id = SnapshotId { region: RegionId(1), number };
         from.driver.run(SnapshotTask::Make(id)).unwrap();
         let event = from.handle.take_events().pop();
         let Some(Event::SnapshotMade(_, Ok(mut content))) = event else { panic!("not made: {event:?}") };
+
         content.position.index = index.into();
         let message = content.message(PeerId(1), PeerId(2), 9.into());
         let task = SendTask { id, to: StoreId(2), peer: PeerId(2), message };

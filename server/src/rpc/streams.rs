@@ -76,6 +76,7 @@ impl RaftStreams {
         if let Some(stream) = streams.get(address) {
             return stream.clone();
         }
+
         let stream = Arc::new(PeerStream {
             address: address.to_owned(),
             channels: self.channels.clone(),
@@ -134,6 +135,7 @@ impl PeerStream {
                     stream.await
                 }
             };
+
             let is_tls = end.kind() == io::ErrorKind::InvalidData;
             let reason = end.to_string();
             match (logged, is_tls) {
@@ -142,6 +144,7 @@ impl PeerStream {
                 _ => {}
             }
             logged = logged.max(Some(is_tls));
+
             SystemClock.sleep(RECONNECT_AFTER).await;
         }
     }
@@ -163,12 +166,14 @@ impl PeerStream {
             return Ok(());
         }
         connection.receive(context, |_| Err(io::Error::other("Raft messages have no response")))?;
+
         let (write_bytes, frame_bytes) =
             if is_inline { (INLINE_BYTES, INLINE_BYTES) } else { (WRITE_BYTES, usize::MAX) };
         while connection.output.len() < write_bytes {
             let Some(frame) = self.pop(frame_bytes) else { break };
             put_message(&mut connection.output, FrameKind::Raft, 0, &frame);
         }
+
         connection.flush(context)?;
         if connection.output.is_empty() && !self.queue.lock().is_empty() {
             context.waker().wake_by_ref();
@@ -220,12 +225,17 @@ mod tests {
         assert_eq!(received.recv().await, Some(frame(2)));
 
         let sizes = [3, 8 << 20, 4];
-        sizes.into_iter().for_each(|bytes| streams.send(&address, frame(bytes)));
+        for bytes in sizes {
+            streams.send(&address, frame(bytes));
+        }
         assert_eq!(streams.stream(&address).queue.lock().len(), 2, "the sender stops writing at the large batch");
         for bytes in sizes {
             assert_eq!(encoded_size(&received.recv().await.unwrap().messages), bytes);
         }
-        (0..=QUEUE_FRAMES).for_each(|_| streams.send("no address", frame(1)));
+
+        for _ in 0..=QUEUE_FRAMES {
+            streams.send("no address", frame(1));
+        }
         assert_eq!(streams.dropped(), 1);
     }
 }

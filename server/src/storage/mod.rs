@@ -91,11 +91,13 @@ impl Storage {
             return Err(StartError::Boot(error.into()).into());
         }
         let ledger = Arc::new(SyncLedger::open(&path).with_context(|| format!("{} cannot be opened", path.display()))?);
+
         let damage = Arc::<DamageSlot>::default();
         if let Ok(reason) = std::env::var(KNOWN_DAMAGE) {
             damage.report(Severity::BadChecksum, &reason);
         }
         let integrity = DamageDetection { ledger: Some(ledger.clone()), damage: damage.clone() };
+
         let options = settings.memory.rocks(settings.placement.rules().split_bytes);
         let open = || {
             let engine = Arc::new(RocksEngine::open_checked(&data_dir.state(), options, integrity.clone())?);
@@ -104,6 +106,7 @@ impl Storage {
             Ok::<_, BootError>((engine, log))
         };
         let (engine, log) = open().map_err(StartError::Boot)?;
+
         let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate)
             .context("starting the scrubber's thread")?;
         Ok(Storage { data_dir, engine, log, damage, scrubber, ledger, failure: watch::Sender::new(None) })
@@ -168,6 +171,7 @@ fn restore_identity(data_dir: &DataDir, engine: &Arc<RocksEngine>) -> Result<(),
             "this node replaces a damaged store: it waits until the other nodes have a quorum"
         );
     }
+
     match (Identity::look(engine.clone())?, copy.store_id) {
         (Some(_), _) => Ok(()),
         (None, 0) => Identity::create_successor(&**engine, Uuid::new_v4().into_bytes(), &copy),
@@ -204,6 +208,7 @@ async fn may_delete_quarantine(server: &Server) -> bool {
     if server.storage.data_dir.quarantined_stores().is_empty() {
         return false;
     }
+
     let disk = server.node.disk_space();
     let lacks_space = pd::scheduling_view::is_full((disk.capacity_bytes, disk.available_bytes))
         || server.node.store_handle().disk_room() != proto::wire::DiskRoom::Enough;
@@ -234,6 +239,7 @@ impl Restart {
         let binary = std::env::current_exe().ok().filter(|path| path.exists());
         let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg0(arguments.next().unwrap_or_default()).args(arguments).env_remove(KNOWN_DAMAGE);
+
         match self {
             Restart::WithoutCompactions(reason) => {
                 tracing::warn!(reason, "the process restarts without compactions");

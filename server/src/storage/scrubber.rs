@@ -93,6 +93,7 @@ impl ScrubThread {
             self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
             self.wait(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64));
         };
+
         for file in self.files()? {
             if !self.wait(Duration::ZERO) {
                 break;

@@ -28,10 +28,10 @@ const EMPTY: &[&str] = &[
 
 /// Builds the system table `name` if its rows are the same in every database.
 pub fn fixed(name: &str) -> Option<SystemTable> {
-    FIXED
-        .contains(&name)
-        .then(|| table(name))
-        .or_else(|| EMPTY.contains(&name).then(|| SystemTable::of(PG_CATALOG, name)))
+    if FIXED.contains(&name) {
+        return Some(table(name));
+    }
+    EMPTY.contains(&name).then(|| SystemTable::of(PG_CATALOG, name))
 }
 
 /// Returns the system table `name` with the rows of PostgreSQL's built-in objects.

@@ -27,23 +27,26 @@ pub fn table(
     name: &str,
     make: impl FnOnce() -> SqlResult<Option<SystemTable>>,
 ) -> SqlResult<Option<Arc<SystemTable>>> {
-    let is_it = |cached_tables: &CachedSystemTables| std::ptr::eq(cached_tables.catalog.as_ptr(), Arc::as_ptr(catalog));
-    if let Some(cached) = KEPT.lock().iter().find(|entry| is_it(entry)).and_then(|entry| entry.tables.get(name)) {
+    let is_of_catalog = |entry: &CachedSystemTables| std::ptr::eq(entry.catalog.as_ptr(), Arc::as_ptr(catalog));
+    if let Some(cached) = KEPT.lock().iter().find(|entry| is_of_catalog(entry)).and_then(|entry| entry.tables.get(name))
+    {
         return Ok(Some(Arc::clone(cached)));
     }
+
     let Some(built) = make()?.map(Arc::new) else { return Ok(None) };
     evict_unused();
-    let mut all = KEPT.lock();
-    let place = all.iter().position(is_it);
-    let mut entry = place.map_or_else(
-        || CachedSystemTables { catalog: Arc::downgrade(catalog), tables: BTreeMap::new() },
-        |place| all.remove(place),
-    );
+
+    let mut entries = KEPT.lock();
+    let mut entry = match entries.iter().position(is_of_catalog) {
+        Some(position) => entries.remove(position),
+        None => CachedSystemTables { catalog: Arc::downgrade(catalog), tables: BTreeMap::new() },
+    };
     entry.tables.insert(name.to_owned(), Arc::clone(&built));
-    if all.len() == MAX_CATALOGS {
-        all.remove(0);
+
+    if entries.len() == MAX_CATALOGS {
+        entries.remove(0);
     }
-    all.push(entry);
+    entries.push(entry);
     Ok(Some(built))
 }
 

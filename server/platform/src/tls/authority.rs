@@ -58,15 +58,17 @@ impl CertificateAndKey {
         let (_, parsed) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
         let fits = parsed.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
         anyhow::ensure!(fits, "the CA's key does not belong to the first certificate of ca.crt");
+
         let mut params = params(name, hosts, validity)?;
         params.distinguished_name.push(DnType::OrganizationalUnitName, role.to_string());
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        params
-            .extended_key_usages
-            .extend((role == CertificateRole::Node).then_some(ExtendedKeyUsagePurpose::ServerAuth));
+        if role == CertificateRole::Node {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+
         let key = KeyPair::generate()?;
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, signer)?;
         Ok(CertificateAndKey { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })

@@ -129,6 +129,7 @@ impl Tls {
         let mut config = loaded.server.clone();
         config.alpn_protocols = vec![protocol.to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+
         let subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
         Ok(AcceptedConnection { stream, subject, binding: loaded.channel_binding.clone() })
     }
@@ -169,8 +170,9 @@ impl Tls {
         let versions = self.files.versions();
         if current.0 != versions {
             current.0 = versions;
-            match self.reload_and_check().map(|newer| current.1 = Arc::new(newer)) {
-                Ok(()) => {
+            match self.reload_and_check() {
+                Ok(config) => {
+                    current.1 = Arc::new(config);
                     tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use")
                 }
                 Err(error) => tracing::warn!(%error, "the last good certificate stays in use"),
@@ -185,6 +187,7 @@ impl LoadedConfig {
         use tokio_rustls::rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
         let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
+
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
         let verifier = verifier.build().map_err(io::Error::other)?;
         let now = rustls::pki_types::UnixTime::now();
@@ -216,6 +219,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     let chain = certificates(certificate, &pem)?;
     let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| TlsError::Pem(key.clone(), "private key"))?;
     let provider = Arc::new(ring::default_provider());
+
     let mut roots = RootCertStore::empty();
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if let Some(ca) = ca {
@@ -224,6 +228,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
         verifier = builder.allow_unauthenticated().build().map_err(|_| TlsError::Pem(ca.clone(), "certificate"))?;
     }
     let roots = Arc::new(roots);
+
     let unfit = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
     let server =
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
@@ -234,10 +239,12 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
+
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut client =
         client.with_root_certificates(roots.clone()).with_client_auth_cert(chain.clone(), secret).map_err(unfit)?;
     client.alpn_protocols = vec![GRPC.to_vec()];
+
     let mut binding = ScramServerAuth::new();
     if let Err(error) = binding.configure_certificate(&pem) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
@@ -262,6 +269,7 @@ mod tests {
         let certificate = write("a.crt", &certified.cert.pem());
         let key = write("a.key", &certified.signing_key.serialize_pem());
         let other = write("b.key", &stranger.signing_key.serialize_pem());
+
         let open = |certificate: &PathBuf, key: &PathBuf| {
             Tls::open(TlsFiles { certificate: certificate.clone(), key: key.clone(), ca: None })
                 .map_err(|error| error.to_string())

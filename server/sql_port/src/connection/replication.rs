@@ -29,6 +29,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let Some(response) = self.session.replication_command(text).await? else { return Ok(false) };
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.write_notices();
+
         match response.output {
             CommandOutput::Nothing => {}
             CommandOutput::Row(fields, row) => {
@@ -43,10 +44,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 let finished = sender.finish().await;
                 streamed?;
                 finished?;
+
                 self.stream.say().message(CopyDone::new());
                 self.stream.say().command_complete("COPY 0".to_owned());
             }
         }
+
         self.stream.say().command_complete(response.tag.to_owned());
         Ok(true)
     }
@@ -75,6 +78,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     continue;
                 }
             };
+
             let kind = frame.kind();
             match frame.decode() {
                 Ok(PgWireFrontendMessage::CopyData(feedback)) => sender.receive(&feedback.data)?,

@@ -125,6 +125,7 @@ impl FrameCalls {
         let (sender, response) = oneshot::channel();
         let _guard = lane.enqueue(kind, request, Waiter { response: sender, deadline: SystemClock.now() + limit })?;
         lane.flush_together();
+
         let timeout = |_| CallError::Lost(format!("{address}: nothing within {limit:?}"));
         let payload = response.await.map_err(timeout)??;
         A::decode(payload).map_err(|error| CallError::Lost(format!("{address}: {error}")))
@@ -137,10 +138,12 @@ impl FrameCalls {
             static HASH: usize = BuildHasherDefault::<DefaultHasher>::default().hash_one(std::thread::current().id()) as usize;
         }
         let index = HASH.with(|hash| hash % self.lanes_per_node);
+
         let open = |slot: &Option<Arc<Lane>>| slot.clone().filter(|lane| !lane.state.lock().is_closed);
         if let Some(lane) = self.lanes.read().get(address).and_then(|lanes| open(&lanes[index])) {
             return lane;
         }
+
         let mut lanes = self.lanes.write();
         let slot = &mut lanes.entry(address.to_owned()).or_default()[index];
         open(slot).unwrap_or_else(|| slot.insert(self.open_lane(address)).clone())
@@ -150,6 +153,7 @@ impl FrameCalls {
         let address = address.to_owned();
         let runtime = self.tasks.runtime().clone();
         let lane = Arc::new(Lane { address, state: Mutex::default(), task: Arc::default(), runtime });
+
         let guard = LaneGuard(lane.clone());
         let channels = self.channels.clone();
         self.tasks.run("calls to a node", async move {
@@ -168,6 +172,7 @@ impl Lane {
             let reason = if state.is_closed { "the connection has just ended" } else { "too many calls wait" };
             return Err(CallError::Unreachable(format!("{}: {reason}", self.address)));
         }
+
         state.last_id += 1;
         state.callers += 1;
         let id = state.last_id;
@@ -192,6 +197,7 @@ impl Lane {
             }
             state.callers > state.unanswered.len()
         };
+
         if tokio::task::try_id().is_none() {
             self.task.poll_inline();
         } else if others_are_ready && Handle::try_current().is_ok_and(|runtime| runtime.id() == self.runtime.id()) {
@@ -218,16 +224,19 @@ impl Lane {
                 _ = sweeps.tick() => self.cancel_overdue_calls(),
             }
         };
+
         let lane = self.clone();
         let running = self.task.run(move |context, _| {
             // Read first, so that requests count as unsent if the peer is known to have closed the connection.
             connection.receive(context, |frame| lane.deliver(frame))?;
             connection.flush(context)?;
+
             if connection.output.is_empty() {
                 let mut state = lane.state.lock();
                 state.last_sent_id = state.last_id;
                 std::mem::swap(&mut state.queue, &mut connection.output);
             }
+
             // Check this only now: a caller whose request has just been taken does not ask for another step.
             let has_calls = !lane.state.lock().unanswered.is_empty();
             while has_calls && sweeps.poll_tick(context).is_ready() {
@@ -270,6 +279,7 @@ impl Lane {
         let unanswered = std::mem::take(&mut state.unanswered);
         let last_sent_id = state.last_sent_id;
         drop(state);
+
         for (id, waiter) in unanswered {
             let reason = format!("{}: {reason}", self.address);
             let error = if id > last_sent_id { CallError::Unreachable(reason) } else { CallError::Lost(reason) };

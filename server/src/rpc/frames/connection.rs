@@ -69,6 +69,7 @@ impl Connection {
         if self.output.len() > MAX_BACKLOG_BYTES {
             return Ok(());
         }
+
         let mut bytes = 0;
         while bytes < TURN_BYTES {
             self.input.reserve(READ_BYTES);
@@ -78,6 +79,7 @@ impl Connection {
                 Poll::Ready(0) => return Err(io::Error::other("the peer has closed the connection")),
                 Poll::Ready(length) => bytes += length,
             }
+
             self.silent_ticks = 0;
             while let Some(frame) = take_frame(&mut self.input)? {
                 match frame.kind {
@@ -89,6 +91,7 @@ impl Connection {
                 }
             }
         }
+
         context.waker().wake_by_ref();
         Ok(())
     }
@@ -108,6 +111,7 @@ impl Connection {
             }
             self.output.advance(length);
         }
+
         match Pin::new(&mut self.socket).poll_flush(context) {
             Poll::Ready(result) => result,
             Poll::Pending => Ok(()),
@@ -121,6 +125,7 @@ impl Connection {
         if self.silent_ticks == 0 {
             put_frame(&mut self.output, FrameKind::KeepAlive, 0, &[]);
         }
+
         self.silent_ticks += 1;
         if self.silent_ticks >= MAX_SILENT_TICKS {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"));
@@ -138,12 +143,14 @@ pub(super) fn take_frame(input: &mut BytesMut) -> io::Result<Option<Frame>> {
     let Some(kind) = FrameKind::from_byte(kind).filter(|_| length <= MESSAGE_BYTES_MAX) else {
         return Err(io::Error::other(format!("a frame of kind {kind} and {length} bytes is invalid")));
     };
+
     let end = HEADER_BYTES + length;
     if input.len() < end {
         let missing = end - input.len();
         input.reserve(missing + READ_BYTES);
         return Ok(None);
     }
+
     // Decoded keys and values point into the payload, and may live long. So only a large one keeps the read buffer.
     let payload = if length <= READ_BYTES {
         let copy = Bytes::copy_from_slice(&input[HEADER_BYTES..end]);

@@ -48,6 +48,7 @@ pub async fn serve(
     if let Err(error) = exchange_preface(&mut socket).await {
         return error;
     }
+
     let task = Arc::<SharedTask>::default();
     let mut connection = Connection::new(socket);
     let mut calls = FuturesUnordered::<Call>::new();
@@ -59,7 +60,9 @@ pub async fn serve(
             connection.receive(context, |frame| {
                 let id = frame.id;
                 if frame.kind == FrameKind::Cancel {
-                    cancels.remove(&id).iter().for_each(AbortHandle::abort);
+                    if let Some(cancel) = cancels.remove(&id) {
+                        cancel.abort();
+                    }
                 } else if cancels.len() >= MAX_CALLS {
                     return Err(io::Error::other("too many calls are in progress"));
                 } else if let Some(call) = handle(frame)? {
@@ -69,6 +72,7 @@ pub async fn serve(
                 }
                 Ok(())
             })?;
+
             while let Poll::Ready(Some(outcome)) = calls.poll_next_unpin(context) {
                 let Some((id, response)) = outcome else { continue };
                 cancels.remove(&id);
@@ -76,6 +80,7 @@ pub async fn serve(
             }
             Ok(())
         });
+
         if let Err(error) = &result {
             put_frame(&mut connection.output, FrameKind::Close, 0, error.to_string().as_bytes());
         }

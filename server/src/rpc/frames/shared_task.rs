@@ -66,6 +66,7 @@ impl SharedTask {
         *self.step.lock() = Some(Box::new(step));
         let _guard = StepGuard(self);
         self.is_woken.store(true, SeqCst);
+
         std::future::poll_fn(|context| {
             self.runtime_task.register(context.waker());
             self.take_steps(false);
@@ -85,6 +86,7 @@ impl SharedTask {
         if self.is_polled.swap(true, SeqCst) {
             return;
         }
+
         let waker = Waker::from(self.clone());
         let mut slot = self.step.lock();
         for _ in (0..MAX_STEPS).take_while(|_| self.is_woken.swap(false, SeqCst)) {
@@ -96,6 +98,7 @@ impl SharedTask {
             }
         }
         drop(slot);
+
         self.is_polled.store(false, SeqCst);
         if self.is_woken.load(SeqCst) {
             self.runtime_task.wake();

@@ -17,6 +17,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             default.value
         ));
     }
+
     let mut rows = SystemTable::of(PG_CATALOG, "pg_db_role_setting");
     for ((database, role), settings) in groups {
         rows.extend(vec![vec![Value::Oid(database), Value::Oid(role), privileges::array(settings.into_iter())]]);

@@ -23,19 +23,13 @@ const PG_DATABASE: u32 = 1262;
 /// databases themselves.
 pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
-    for (at, snapshot) in databases.iter().enumerate() {
+    for (index, snapshot) in databases.iter().enumerate() {
         for (address, role, kind) in
-            role_dependencies(snapshot)?.into_iter().filter(|(address, ..)| at == 0 || address.class != PG_DATABASE)
+            role_dependencies(snapshot)?.into_iter().filter(|(address, ..)| index == 0 || address.class != PG_DATABASE)
         {
+            let is_shared = matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION);
             rows.push(&[
-                (
-                    "dbid",
-                    oid(if matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION) {
-                        0
-                    } else {
-                        snapshot.own_database().oid
-                    }),
-                ),
+                ("dbid", oid(if is_shared { 0 } else { snapshot.own_database().oid })),
                 ("classid", oid(address.class)),
                 ("objid", oid(address.oid)),
                 ("objsubid", int4(address.column as i32)),
@@ -53,6 +47,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
     let roles = Vec::from_iter(
         snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > catalog::role::LAST_SYSTEM_OID),
     );
+
     let mut uses = Vec::new();
     for (object, protection) in snapshot.protected() {
         let addresses = match object.class {
@@ -61,6 +56,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
             _ if object.is_builtin() => continue,
             _ => snapshot.addresses_of(&object)?,
         };
+
         for role in roles.iter().copied().filter(|role| protection.mentions(*role)) {
             let lists = protection.acl.iter().map(|acl| (&0, acl)).chain(&protection.columns);
             let granted = lists.filter(|(_, acl)| role != protection.owner && acl.mentions(role));
@@ -72,6 +68,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
             uses.extend(policies.map(|policy| (Address::new(pg::catalog::PG_POLICY, oids::of(policy.id)), role, "r")));
         }
     }
+
     for (oid, _, default) in pg_default_acl::entries(snapshot) {
         for role in roles.iter().copied().filter(|role| default.role == *role || default.acl.mentions(*role)) {
             uses.push((Address::new(pg_default_acl::CLASS, oid), role, if default.role == role { "o" } else { "a" }));

@@ -37,8 +37,8 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
         _ if word.is_none() && !matches!(name, "pg_has_role" | "row_security_active") => return None,
         _ if arguments.iter().any(Datum::is_null) => Ok(None),
         "pg_has_role" => has_role(catalog, arguments).map(Some),
-        "row_security_active" => resolve_object(catalog, Class::Table, &arguments[0]).map(|found| {
-            let table = found.and_then(|found| catalog.by_id(pg::oids::id_of(found.oid)?));
+        "row_security_active" => resolve_object(catalog, Class::Table, &arguments[0]).map(|object| {
+            let table = object.and_then(|object| catalog.by_id(pg::oids::id_of(object.oid)?));
             Some(table.is_some_and(|table| catalog.has_row_security(table, catalog.user())))
         }),
         _ => has_privilege(catalog, word?, arguments),
@@ -61,10 +61,12 @@ pub fn acl_of(catalog: &Arc<CatalogSnapshot>, arguments: &[Value]) -> SqlResult<
         2613 | 2995 => return Err(SqlError::unsupported("pg_get_acl of a large object")),
         _ => return Ok(Value::Null),
     };
+
     let Some(table) = crate::table(catalog, catalog::name::PG_CATALOG, name)? else { return Ok(Value::Null) };
-    let mut rows = table.find(key, &Value::Oid(object)).into_iter().flatten().map(|at| &table.rows()[at]);
-    let row = rows.find(|row| table.place("attnum").is_none_or(|at| row[at].as_i64() == Some(column.into())));
-    Ok(row.zip(table.place(acl)).map_or(Value::Null, |(row, at)| row[at].clone()))
+    let mut rows = table.find(key, &Value::Oid(object)).into_iter().flatten().map(|position| &table.rows()[position]);
+    let row =
+        rows.find(|row| table.place("attnum").is_none_or(|position| row[position].as_i64() == Some(column.into())));
+    Ok(row.zip(table.place(acl)).map_or(Value::Null, |(row, position)| row[position].clone()))
 }
 
 /// Reads the arguments of `has_largeobject_privilege`: the role, the object's oid, and the privileges asked for. Fails
@@ -98,7 +100,12 @@ fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privi
         let unknown =
             || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{item}\""));
         let privilege = privilege_named(option.unwrap_or(&upper)).ok_or_else(unknown)?;
-        *(if option.is_some() { &mut required.options } else { &mut required.privileges }) |= privilege;
+
+        if option.is_some() {
+            required.options |= privilege;
+        } else {
+            required.privileges |= privilege;
+        }
     }
     Ok(required)
 }
@@ -106,15 +113,18 @@ fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privi
 fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
     const SET: Privileges = acl::UPDATE;
+
     let (member, rest) = arguments.split_at(arguments.len() - 2);
     let member = resolve_role(catalog, member.first())?;
     let role = resolve_role(catalog, rest.first())?;
+
     let requested = parse_privileges(&rest[1], |word| {
         [("MEMBER", MEMBER), ("USAGE", acl::USAGE), ("SET", SET)]
             .iter()
             .find(|candidate| candidate.0 == word)
             .map(|entry| entry.1)
     })?;
+
     Ok((requested.options != 0 && catalog.roles().is_admin(member, role))
         || (requested.privileges & MEMBER != 0 && catalog.is_member(member, role))
         || (requested.privileges & SET != 0 && catalog.can_set_role(member, role))
@@ -128,8 +138,9 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let Some(&(_, class)) = CLASSES.iter().find(|(candidate, _)| *candidate == word) else {
         return Ok(Some(catalog.roles().is_superuser(role)));
     };
+
     let is_own_view = class == Class::Table && is_own_view(&rest[0]);
-    let found = if is_own_view { None } else { resolve_object(catalog, class, &rest[0])? };
+    let object = if is_own_view { None } else { resolve_object(catalog, class, &rest[0])? };
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
     let requested =
         parse_privileges(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
@@ -137,48 +148,50 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         let may_read = requested.privileges & acl::SELECT != 0 && catalog.acts_as(role, catalog::role::READ_ALL_STATS);
         return Ok(Some(may_read || catalog.roles().is_superuser(role)));
     }
-    let Some(found) = found else {
+
+    let Some(object) = object else {
         // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
         let table =
             crate::table_of_internal_relation(catalog, oid_argument(&rest[0])).filter(|_| class == Class::Table);
         let table = table.and_then(|oid| catalog.securable(oid));
         return Ok(table.map(|table| catalog.acts_as(role, catalog.protection(&table).owner)));
     };
-    if (class, found.class) == (Class::Table, Class::Type) {
+    if (class, object.class) == (Class::Table, Class::Type) {
         // A table privilege was asked for on a composite type. None can be granted there, so only the type's owner has
         // it.
-        return Ok(Some(catalog.acts_as(role, catalog.protection(&found).owner)));
+        return Ok(Some(catalog.acts_as(role, catalog.protection(&object).owner)));
     }
+
     let has = |held_privileges: HeldPrivileges| {
         held_privileges.privileges & requested.privileges != 0 || held_privileges.options & requested.options != 0
     };
-    let has_column = |number: u32| has(catalog.held_on_column(role, &found, number));
+    let has_column = |number: u32| has(catalog.held_on_column(role, &object, number));
     Ok(match (word, &rest[1]) {
-        ("sequence", _) if found.class != class => {
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", found.name)));
+        ("sequence", _) if object.class != class => {
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", object.name)));
         }
         // The type is a relation's row type, which has no ACL. Everyone has USAGE on it, and only the owner has the
         // grant option.
-        ("type", _) if found.class != class => {
-            Some(requested.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
+        ("type", _) if object.class != class => {
+            Some(requested.privileges != 0 || catalog.acts_as(role, catalog.protection(&object).owner))
         }
-        ("any_column", _) => {
-            Some(has(catalog.held(role, &found)) || catalog.protection(&found).columns.keys().copied().any(has_column))
-        }
+        ("any_column", _) => Some(
+            has(catalog.held(role, &object)) || catalog.protection(&object).columns.keys().copied().any(has_column),
+        ),
         ("column", Datum::Text(name)) => {
             let column =
-                catalog.columns_with_privileges(&found).into_iter().find(|(_, candidate)| candidate == name.as_str());
-            Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
+                catalog.columns_with_privileges(&object).into_iter().find(|(_, candidate)| candidate == name.as_str());
+            Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &object.name))?.0))
         }
         ("column", column) => {
             // Verify that the column exists only for tables. Listing a view's columns is costly, and
             // `information_schema` calls this function once for each column.
-            let is_there = found.class != Class::Table
+            let is_there = object.class != Class::Table
                 || column.as_i64() < Some(0)
-                || catalog.columns_of(&found).iter().any(|(candidate, _)| *candidate == oid_argument(column));
+                || catalog.columns_of(&object).iter().any(|(candidate, _)| *candidate == oid_argument(column));
             is_there.then(|| has_column(oid_argument(column)))
         }
-        _ => Some(has(catalog.held(role, &found))),
+        _ => Some(has(catalog.held(role, &object))),
     })
 }
 

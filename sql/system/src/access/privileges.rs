@@ -56,12 +56,14 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             row[acl] = shown(snapshot, protection.columns.get(&(row[number].as_i64()? as u32)));
         }
     }
+
     let (_, owner, acl) = OWNED.iter().find(|(candidate, ..)| *candidate == name)?;
     let oid_position = table.place("oid")?;
     let owner = table.place(owner)?;
     let acl = table.place(acl);
     let element = table.place("typelem");
     let forced = table.place("relforcerowsecurity");
+
     for row in table.rows_mut() {
         let oid = row[oid_position].as_oid()?;
         let object = match scope {
@@ -81,6 +83,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             }
             continue;
         };
+
         let protection = snapshot.protection(&object);
         row[owner] = Value::Oid(protection.owner);
         // An index, a row type or an array type has the owner of the table or type that it belongs to, but not its ACL.
@@ -89,8 +92,12 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             None => object.class != Class::Type && object.oid == oid,
         };
         if is_itself {
-            acl.into_iter().for_each(|acl| row[acl] = shown(snapshot, protection.acl.as_ref()));
-            forced.into_iter().for_each(|forced| row[forced] = Value::Bool(protection.binds_owner));
+            if let Some(acl) = acl {
+                row[acl] = shown(snapshot, protection.acl.as_ref());
+            }
+            if let Some(forced) = forced {
+                row[forced] = Value::Bool(protection.binds_owner);
+            }
         }
     }
     Some(())

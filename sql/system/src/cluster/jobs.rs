@@ -54,6 +54,7 @@ fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, s
         JobState::Failed => "failed",
     };
     let last_error = if sees_errors { &job.last_error } else { HIDDEN };
+
     rows.push(&[
         ("store_id", int_datum(job.store_id)),
         ("job_id", int_datum(job.id)),

@@ -38,8 +38,12 @@ fn waits<'a>(
     uses: &[&TableUse],
 ) -> BTreeMap<u32, LockWait> {
     let owners = sessions.flat_map(|session| [session.transaction, session.advisory_owner].map(|ts| (ts, session.pid)));
-    let prepared = uses.iter().filter(|used| used.pid == PREPARED_PID).map(|used| (used.transaction, used.pid));
+    let prepared = uses
+        .iter()
+        .filter(|table_use| table_use.pid == PREPARED_PID)
+        .map(|table_use| (table_use.transaction, table_use.pid));
     let pids = BTreeMap::from_iter(owners.chain(prepared).filter(|(ts, _)| *ts != 0));
+
     let mut waits = BTreeMap::<u32, LockWait>::new();
     for lock in locks.filter(|lock| !lock.granted) {
         let Some(pid) = pids.get(&lock.owner) else { continue };
@@ -51,10 +55,12 @@ fn waits<'a>(
         };
         wait.blockers.extend(lock.waits_for.iter().filter_map(|ts| pids.get(ts)).filter(|other| *other != pid));
     }
-    let modes = |used: &TableUse| Modes::from_bits(used.modes as u8);
-    for waiting_use in uses.iter().filter(|used| used.waits) {
-        let holders =
-            uses.iter().filter(|used| !used.waits && used.table == waiting_use.table && used.pid != waiting_use.pid);
+
+    let modes = |table_use: &TableUse| Modes::from_bits(table_use.modes as u8);
+    for waiting_use in uses.iter().filter(|table_use| table_use.waits) {
+        let holders = uses.iter().filter(|table_use| {
+            !table_use.waits && table_use.table == waiting_use.table && table_use.pid != waiting_use.pid
+        });
         let wait = waits.entry(waiting_use.pid).or_default();
         wait.lock_type = "relation";
         wait.blockers
@@ -84,6 +90,7 @@ impl LockWaitLog {
         let sessions = gateway.backends().logging_lock_waits(now_us.saturating_sub(Self::INTERVAL.as_micros() as u64));
         let current = if sessions.is_empty() { Ok(BTreeMap::new()) } else { fetch(gateway.client()).await };
         let Ok(current) = current else { return };
+
         let mut ended = std::mem::take(&mut self.waits);
         for (session, timeout) in &sessions {
             let Some(wait) = current.get(&session.pid) else { continue };
@@ -106,6 +113,7 @@ impl LockWaitLog {
             }
             self.waits.insert(key, (since_us, was_logged || is_due));
         }
+
         for ((pid, _), (since_us, _)) in ended.into_iter().filter(|(_, (_, was_logged))| *was_logged) {
             tracing::info!(target: SQL_LOG, pid, waited_ms = now_us.saturating_sub(since_us) / 1000, "lock wait ended");
         }
