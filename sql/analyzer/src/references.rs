@@ -20,14 +20,14 @@ use pg::{
 pub fn of_query(catalog: &dyn Catalog, query: &Query, table: Option<u32>) -> BTreeSet<Address> {
     let mut collector = Collector::new(catalog, table);
     collector.query(query);
-    collector.found
+    collector.addresses
 }
 
 /// Like [`of_query`], for an expression over the row of `table`, or over its OLD and NEW.
 pub fn of_expression(catalog: &dyn Catalog, expr: &Expr, table: Option<u32>) -> BTreeSet<Address> {
     let mut collector = Collector::new(catalog, table);
     collector.expr(expr);
-    collector.found
+    collector.addresses
 }
 
 /// Returns the class of the objects that the values of a type such as `regclass` name.
@@ -49,7 +49,7 @@ struct Collector<'a> {
     catalog: &'a dyn Catalog,
     /// For each query around the present node, outermost first: the relation behind each column of its relations.
     levels: Vec<Vec<ColumnSource>>,
-    found: BTreeSet<Address>,
+    addresses: BTreeSet<Address>,
 }
 
 /// The tables or composite types that supply the columns of a relation, in order, each with its number of columns.
@@ -59,19 +59,19 @@ type ColumnSource = Vec<(u32, usize)>;
 impl<'a> Collector<'a> {
     fn new(catalog: &'a dyn Catalog, table: Option<u32>) -> Self {
         let row = vec![(table.unwrap_or(0), usize::MAX)];
-        Collector { catalog, levels: vec![vec![row.clone(), row]], found: BTreeSet::new() }
+        Collector { catalog, levels: vec![vec![row.clone(), row]], addresses: BTreeSet::new() }
     }
 
     fn add(&mut self, class: u32, oid: u32) {
         if oid != 0 {
-            self.found.push(Address::new(class, oid));
+            self.addresses.insert(Address::new(class, oid));
         }
     }
 
     /// Adds the column at a position from 0.
     fn column(&mut self, relation: u32, at: usize) {
         if relation != 0 {
-            self.found.push(Address { column: at as u32 + 1, ..Address::relation(relation) });
+            self.addresses.insert(Address { column: at as u32 + 1, ..Address::relation(relation) });
         }
     }
 

@@ -15,7 +15,7 @@ use super::{
     function, operator, operator_class,
     options::{named_type, not_yet, undefined, written_type, wrong_type},
     relation, text_search,
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::{
     Analyzer,
@@ -248,7 +248,7 @@ impl Definer<'_> {
     /// Resolves the type of RENAME or SET SCHEMA, which must not be a part of another object.
     fn moved_type(&mut self, kind: O, name: &Node) -> Result<u32> {
         let oid = self.find(O::OBJECT_TYPE, name)?.oid;
-        let row = found(self.catalog().type_of(oid))?;
+        let row = require_row(self.catalog().type_of(oid))?;
         let shown = self.analyzer.type_text(oid);
         let relation = row.relation().and_then(|relation| self.catalog().relation(relation));
         if kind == O::OBJECT_DOMAIN && row.domain().is_none() {
@@ -405,24 +405,24 @@ pub(super) fn within(
 /// Returns the words after COMMENT ON for a row or column of `definition`.
 pub(super) fn name(writer: &Writer<'_>, definition: &Definition, subject: Address) -> Result<String> {
     if subject.class == PG_CONSTRAINT {
-        let row = found(definition.first::<Type>())?;
+        let row = require_row(definition.first::<Type>())?;
         let constraint =
             row.domain().and_then(|domain| domain.constraints.iter().find(|other| other.oid == subject.oid));
         return Ok(format!(
             "CONSTRAINT {} ON DOMAIN {}",
-            identifier(&found(constraint)?.name),
+            identifier(&require_row(constraint)?.name),
             writer.qualified(row.namespace, &row.name)?
         ));
     }
 
-    let row = found(definition.rows.iter().find(|row| row.address() == subject.whole()))?;
+    let row = require_row(definition.rows.iter().find(|row| row.address() == subject.whole()))?;
     let qualified = || writer.qualified(row.qualified_name().0, row.qualified_name().1);
     Ok(match row {
         Row::Schema(row) => format!("SCHEMA {}", identifier(&row.name)),
         Row::Type(row) if row.is_array() => format!("TYPE {}", writer.type_name(row.oid)?),
         Row::Type(_) => format!("TYPE {}", qualified()?),
         Row::Relation(row) => {
-            let column = found(row.columns.iter().find(|column| column.number as u32 == subject.column))?;
+            let column = require_row(row.columns.iter().find(|column| column.number as u32 == subject.column))?;
             format!("COLUMN {}.{}", qualified()?, identifier(&column.name))
         }
         Row::Function(row) => match (row.kind, definition.first::<Aggregate>()) {

@@ -240,11 +240,11 @@ impl<'a> Builder<'a> {
         let Some(option) = self.option(&format!("{prefix}finalfunc")) else { return Ok(state.state_type) };
         let inputs = &self.function.input_types;
         let count = if state.final_extra { inputs.len() } else { self.aggregate.direct_arguments.min(inputs.len()) };
-        let (found, result) = self.support(definer, option, &[&[state.state_type], &inputs[..count]].concat())?;
-        if state.final_extra && found.is_strict {
+        let (function, result) = self.support(definer, option, &[&[state.state_type], &inputs[..count]].concat())?;
+        if state.final_extra && function.is_strict {
             return Err(invalid_function("final function with extra arguments must not be declared STRICT"));
         }
-        state.final_function = found.oid;
+        state.final_function = function.oid;
         Ok(result)
     }
 

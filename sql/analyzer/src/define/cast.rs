@@ -13,7 +13,7 @@ use super::{
     definer::Definer,
     function,
     options::{duplicate, invalid_object, not_yet, undefined, wrong_type},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::syntax::required;
 
@@ -56,8 +56,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateCastStmt) -> Resu
 
 fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     let catalog = definer.catalog();
-    let source = found(catalog.type_of(cast.source))?;
-    let target = found(catalog.type_of(cast.target))?;
+    let source = require_row(catalog.type_of(cast.source))?;
+    let target = require_row(catalog.type_of(cast.target))?;
     let side =
         |kind: u8| [("source", &source), ("target", &target)].into_iter().find(|(_, row)| row.kind_code() == kind);
     if let Some((side, row)) = side(b'p') {
@@ -71,7 +71,7 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     let mut takes_modifier = false;
     match cast.method {
         CastMethod::Function(oid) => {
-            let function = found(catalog.function(oid))?;
+            let function = require_row(catalog.function(oid))?;
             check_function(definer, cast, &function)?;
             takes_modifier = function.input_types.len() > 1;
         }
@@ -137,7 +137,7 @@ fn check_binary(source: &Type, target: &Type) -> Result<()> {
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let cast = found(definition.first::<Cast>())?;
+    let cast = require_row(definition.first::<Cast>())?;
     let address = Address::new(PG_CAST, cast.oid);
     let types = [cast.source, cast.target];
     writer.stored.object.kind = ObjectKind::Cast;

@@ -10,7 +10,7 @@ use pg::{
 use super::{
     definer::Definer,
     options::{self, duplicate, invalid_object, not_yet, syntax},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::{
     deparse::literal,
@@ -100,18 +100,18 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) -> Result<()> {
-    let row = found(definition.all_mut::<Collation>().next())?;
+    let row = require_row(definition.all_mut::<Collation>().next())?;
     definer.relocate(node, (&mut row.namespace, &mut row.name), SqlState::DUPLICATE_OBJECT, |namespace, name| {
         definer.catalog().collation_named(namespace, name).map(|_| format!("collation \"{name}\""))
     })
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let row = found(definition.first::<Collation>())?;
+    let row = require_row(definition.first::<Collation>())?;
     let name = writer.identify(ObjectKind::Collation, row.namespace, &row.name)?;
     writer.uses(Address::new(PG_COLLATION, row.oid), PG_NAMESPACE, [row.namespace]);
 
-    let CollationDefinition { provider, locale, is_deterministic } = found(row.definition.as_ref())?;
+    let CollationDefinition { provider, locale, is_deterministic } = require_row(row.definition.as_ref())?;
     let provider = provider.name();
     let locale = literal(locale);
     writer.push(format!(

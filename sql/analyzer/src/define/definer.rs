@@ -93,8 +93,8 @@ impl<'a> Definer<'a> {
 
     /// Returns a copy of the user-defined object that has this oid. Fails with 0A000 for the `action` on another one.
     pub(crate) fn definition(&self, oid: u32, action: &str) -> Result<Definition> {
-        let found = oids::object_of(oid).and_then(|_| self.catalog().definition(oid));
-        found.map(Arc::unwrap_or_clone).ok_or_else(|| not_yet(action))
+        let definition = oids::object_of(oid).and_then(|_| self.catalog().definition(oid));
+        definition.map(Arc::unwrap_or_clone).ok_or_else(|| not_yet(action))
     }
 
     /// Returns the oid of the session's schema for temporary objects.
@@ -108,8 +108,8 @@ impl<'a> Definer<'a> {
         if name == "pg_temp" {
             return self.temporary_namespace();
         }
-        let found = self.catalog().schema_named(name).filter(|_| !aliases::is_alias_schema(name));
-        found.map(|row| row.oid).ok_or_else(|| no_schema(name))
+        let schema = self.catalog().schema_named(name).filter(|_| !aliases::is_alias_schema(name));
+        schema.map(|row| row.oid).ok_or_else(|| no_schema(name))
     }
 
     pub(crate) fn schema_name(&self, namespace: u32) -> String {

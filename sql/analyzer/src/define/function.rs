@@ -19,7 +19,7 @@ use super::{
     definer::Definer,
     options::{self, invalid_function, invalid_value, not_yet, undefined, written_type, wrong_type},
     text_search,
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::{
     Analyzer, ExpressionScope, Place,
@@ -333,8 +333,8 @@ fn language(create: &CreateFunctionStmt) -> Result<u32> {
         None if create.sql_body.is_some() => Ok(oids::SQL),
         None => Err(invalid_function("no language specified")),
         Some(name) => {
-            let found = LANGUAGES.iter().find(|(other, _)| *other == name).map(|(_, oid)| *oid);
-            found.ok_or_else(|| undefined(format!("language \"{name}\" does not exist")))
+            let language = LANGUAGES.iter().find(|(other, _)| *other == name).map(|(_, oid)| *oid);
+            language.ok_or_else(|| undefined(format!("language \"{name}\" does not exist")))
         }
     }
 }
@@ -575,7 +575,7 @@ fn validate(definer: &mut Definer<'_>, definition: &Definition, function: &Funct
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) -> Result<()> {
-    let function = found(definition.all_mut::<Function>().next())?;
+    let function = require_row(definition.all_mut::<Function>().next())?;
     let Node::AlterFunctionStmt(alter) = node else {
         let types = &function.input_types;
         return definer.relocate(
@@ -653,7 +653,7 @@ fn option_clauses(writer: &Writer<'_>, function: &Function) -> Result<Vec<String
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let function = found(definition.first::<Function>())?;
+    let function = require_row(definition.first::<Function>())?;
     let name = writer.identify(ObjectKind::Function, function.namespace, &function.name)?;
     let address = Address::new(PG_PROC, function.oid);
     writer.uses(address, PG_NAMESPACE, [function.namespace]);

@@ -19,7 +19,7 @@ use pg::{
 use super::{
     definer::Definer,
     options::{self, invalid_function, invalid_object, syntax},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::syntax::names;
 
@@ -108,9 +108,9 @@ pub(super) fn exact(definer: &Definer<'_>, parts: &[&str], operands: [u32; 2]) -
         return Err(syntax("postfix operators are not supported"));
     }
     let message = || format!("operator does not exist: {}", signature(definer, parts, operands));
-    let found = definer
+    let operator = definer
         .search(parts, |namespace, name| definer.catalog().operator_for(namespace, name, operands[0], operands[1]))?;
-    found.ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, message()))
+    operator.ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, message()))
 }
 
 /// Resolves the name of an operator with its operand types.
@@ -314,7 +314,7 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
 
 /// Links the operator `oid` of `definition` with `partner`. Fails if that is already linked to a third one.
 fn connect(definer: &mut Definer<'_>, definition: &mut Definition, link: Link, oid: u32, partner: u32) -> Result<()> {
-    link.set(found(definition.get_mut::<Operator>(oid))?, partner);
+    link.set(require_row(definition.get_mut::<Operator>(oid))?, partner);
     if !definer.is_loading() && partner != oid {
         let all = operators(definer.catalog());
         let row = |oid: u32| {
@@ -340,7 +340,7 @@ fn connect(definer: &mut Definer<'_>, definition: &mut Definition, link: Link, o
         if definer.others.iter().all(|other| other.id != id) {
             definer.others.push(definer.definition(partner, "a change of a built-in operator")?);
         }
-        link.set(found(definer.others.iter_mut().find_map(|other| other.get_mut::<Operator>(partner)))?, oid);
+        link.set(require_row(definer.others.iter_mut().find_map(|other| other.get_mut::<Operator>(partner)))?, oid);
     }
     Ok(())
 }
@@ -362,13 +362,13 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             let operands = operand_types(definer, name)?;
             let symbol = names(&name.objname).pop();
             let is_named = |row: &Operator| Some(&*row.name) == symbol && [row.left, row.right] == operands;
-            found(definition.all::<Operator>().find(|row| is_named(row)))?.oid
+            require_row(definition.all::<Operator>().find(|row| is_named(row)))?.oid
         }
         (true, _) => return Ok(()),
         (false, _) => definer.target,
     };
 
-    let operator = found(definition.get_mut::<Operator>(oid))?;
+    let operator = require_row(definition.get_mut::<Operator>(oid))?;
     let Node::AlterOperatorStmt(alter) = node else {
         let (namespace, name) = definer.moved(node, operator.namespace, &operator.name)?;
         let occupant = definer.catalog().operator_for(namespace, &name, operator.left, operator.right);
@@ -418,7 +418,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let first = found(definition.all::<Operator>().find(|row| row.function != 0))?;
+    let first = require_row(definition.all::<Operator>().find(|row| row.function != 0))?;
     writer.identify(ObjectKind::Operator, first.namespace, &first.name)?;
     let others = definition.all::<Operator>().filter(|row| row.qualified_name() != first.qualified_name());
     writer.stored.object.others.extend(others.map(|row| row.name.clone()));

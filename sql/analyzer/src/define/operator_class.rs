@@ -19,7 +19,7 @@ use super::{
     definer::Definer,
     function, operator,
     options::{duplicate, duplicate_key, invalid_object, not_yet, syntax, undefined, written_type},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::syntax::{names, nodes, required};
 
@@ -501,7 +501,7 @@ fn check_class(definer: &Definer<'_>, class: &OperatorClass, type_name: &str) ->
 fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterOpFamilyStmt) -> Result<()> {
     let method = method_named(alter.amname.as_deref().unwrap_or_default())?;
     let name = names(&alter.opfamilyname).join(".");
-    let family = found(definition.first::<OperatorFamily>())?.oid;
+    let family = require_row(definition.first::<OperatorFamily>())?.oid;
     if definer.is_loading() {
         Members::read(definer, &alter.items, method, family, None)?.add_to(definition, |_| true);
         return Ok(());
@@ -581,7 +581,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
         );
     }
 
-    let row = found(definition.all_mut::<OperatorFamily>().next())?;
+    let row = require_row(definition.all_mut::<OperatorFamily>().next())?;
     let method = row.method;
     definer.relocate(node, (&mut row.namespace, &mut row.name), SqlState::DUPLICATE_OBJECT, |namespace, name| {
         catalog.operator_family_named(method, namespace, name).map(|_| described("family", name, method))
@@ -589,7 +589,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 }
 
 fn family_name(writer: &Writer<'_>, oid: u32) -> Result<String> {
-    let row = found(writer.new.operator_family(oid))?;
+    let row = require_row(writer.new.operator_family(oid))?;
     writer.qualified(row.namespace, &row.name)
 }
 
@@ -622,7 +622,7 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
     }
 
     for row in definition.all::<FamilyFunction>() {
-        let arguments = found(writer.new.function(row.function))?.input_types.clone();
+        let arguments = require_row(writer.new.function(row.function))?.input_types.clone();
         let types =
             [row.left, row.right].into_iter().filter(|ty| !arguments.contains(ty)).map(|ty| Address::new(PG_TYPE, ty));
         let used = Vec::from_iter(types.chain([Address::new(PG_PROC, row.function)]));
@@ -646,7 +646,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     }
 
     let Some(class) = definition.first::<OperatorClass>() else {
-        let row = found(definition.first::<OperatorFamily>())?;
+        let row = require_row(definition.first::<OperatorFamily>())?;
         let name = writer.identify(ObjectKind::OperatorFamily, row.namespace, &row.name)?;
         let family = format!("OPERATOR FAMILY {name} USING {}", method_name(row.method));
         writer.push(format!("CREATE {family}"));

@@ -71,8 +71,8 @@ pub(super) fn all(list: &List) -> impl Iterator<Item = (&str, &DefElem)> + Clone
 }
 
 /// Returns the last option that has one of these names.
-pub(super) fn last<'a>(list: &'a List, wanted: &[&str]) -> Option<&'a DefElem> {
-    all(list).filter(|(name, _)| wanted.contains(name)).last().map(|(_, option)| option)
+pub(super) fn last<'a>(list: &'a List, spellings: &[&str]) -> Option<&'a DefElem> {
+    all(list).filter(|(name, _)| spellings.contains(name)).last().map(|(_, option)| option)
 }
 
 fn name(option: &DefElem) -> &str {

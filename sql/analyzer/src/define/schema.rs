@@ -8,7 +8,7 @@ use pg::{
 
 use super::{
     definer::Definer,
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::deparse::identifier;
 
@@ -43,7 +43,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
         return Ok(());
     }
 
-    let schema = found(definition.all_mut::<Schema>().next())?;
+    let schema = require_row(definition.all_mut::<Schema>().next())?;
     let (_, name) = definer.moved(node, 0, &schema.name)?;
     if definer.catalog().schema_named(&name).is_some_and(|_| !pg::aliases::is_alias_schema(&name)) {
         return Err(duplicate_schema(&name));
@@ -54,7 +54,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let name = &found(definition.first::<Schema>())?.name;
+    let name = &require_row(definition.first::<Schema>())?.name;
     let object = &mut writer.stored.object;
     object.kind = ObjectKind::Schema;
     object.schema = name.clone();

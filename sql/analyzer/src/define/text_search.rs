@@ -13,7 +13,7 @@ use pg::{
 use super::{
     definer::Definer,
     options::{self, duplicate_key_with_detail, invalid_object, invalid_value, not_yet, syntax, undefined},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::{
     deparse::{identifier, literal},
@@ -184,7 +184,7 @@ fn alter_options(definer: &Definer<'_>, row: &mut TextSearchDictionary, changes:
             all.push((name, option));
         }
     }
-    row.options = stored_options(definer, &*found(definer.catalog().text_search_template(row.template))?, &all)?;
+    row.options = stored_options(definer, &*require_row(definer.catalog().text_search_template(row.template))?, &all)?;
     Ok(())
 }
 
@@ -249,7 +249,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
         };
     }
 
-    let row = found(definition.all_mut::<TextSearchConfiguration>().next())?;
+    let row = require_row(definition.all_mut::<TextSearchConfiguration>().next())?;
     match node {
         Node::AlterTSConfigurationStmt(alter) => alter_mappings(definer, row, alter),
         _ => definer.relocate(
@@ -290,7 +290,7 @@ pub(super) fn add_extension_dependencies(writer: &mut Writer<'_>, definition: &D
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
     if let Some(row) = definition.first::<TextSearchDictionary>() {
         let name = writer.identify(ObjectKind::TextSearchDictionary, row.namespace, &row.name)?;
-        let template = found(writer.new.text_search_template(row.template))?;
+        let template = require_row(writer.new.text_search_template(row.template))?;
         let options = row.options.as_ref().map_or_else(String::new, |options| format!(", {options}"));
         add_extension_dependencies(writer, definition);
         let template = writer.qualified(template.namespace, &template.name)?;
@@ -298,7 +298,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         return Ok(());
     }
 
-    let row = found(definition.first::<TextSearchConfiguration>())?;
+    let row = require_row(definition.first::<TextSearchConfiguration>())?;
     let name = writer.identify(ObjectKind::TextSearchConfiguration, row.namespace, &row.name)?;
     let address = Address::new(PG_TS_CONFIG, row.oid);
     writer.uses(address, PG_NAMESPACE, [row.namespace]);
@@ -314,7 +314,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     for (list, tokens) in tokens {
         writer.uses(address, PG_TS_DICT, list.iter().copied());
         let dictionary = |oid: &u32| {
-            found(writer.new.text_search_dictionary(*oid)).and_then(|row| writer.qualified(row.namespace, &row.name))
+            require_row(writer.new.text_search_dictionary(*oid))
+                .and_then(|row| writer.qualified(row.namespace, &row.name))
         };
         let list = list.iter().map(dictionary).collect::<Result<Vec<_>>>()?.join(", ");
         writer

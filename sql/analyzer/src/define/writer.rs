@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
     }
 
     fn schema_name(&self, namespace: u32) -> Result<String> {
-        Ok(found(self.new.schema(namespace))?.name.clone())
+        Ok(require_row(self.new.schema(namespace))?.name.clone())
     }
 
     /// Returns the name of a schema as SQL.
@@ -81,18 +81,22 @@ impl<'a> Writer<'a> {
 
     /// Returns a function's name with its real schema.
     pub(crate) fn function_name(&self, oid: u32) -> Result<String> {
-        let function = found(self.new.function(oid))?;
+        let function = require_row(self.new.function(oid))?;
         self.qualified(function.namespace, &function.name)
     }
 
     /// Returns a function's qualified name and its argument types.
     pub(crate) fn function_signature(&self, oid: u32) -> Result<String> {
-        Ok(format!("{}({})", self.function_name(oid)?, self.type_list(&found(self.new.function(oid))?.input_types)?))
+        Ok(format!(
+            "{}({})",
+            self.function_name(oid)?,
+            self.type_list(&require_row(self.new.function(oid))?.input_types)?
+        ))
     }
 
     /// Returns an operator's symbol with its real schema.
     pub(crate) fn operator_name(&self, oid: u32) -> Result<String> {
-        let operator = found(self.new.operator(oid))?;
+        let operator = require_row(self.new.operator(oid))?;
         Ok(format!("{}.{}", self.schema(operator.namespace)?, operator.name))
     }
 
@@ -181,6 +185,6 @@ pub(super) fn analyse(
 }
 
 /// Returns a row that a definition refers to, and that must therefore exist.
-pub(super) fn found<T>(row: Option<T>) -> Result<T> {
+pub(super) fn require_row<T>(row: Option<T>) -> Result<T> {
     row.ok_or_else(|| Error::internal("a definition refers to an object that does not exist"))
 }

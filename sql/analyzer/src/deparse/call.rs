@@ -10,7 +10,7 @@ use pg::{
 use super::{
     constant::TypeLabel,
     expr::Parent,
-    names::{found, identifier, literal},
+    names::{identifier, literal, require_row},
     printer::{Casts, Printer, malformed},
 };
 use crate::Analyzer;
@@ -67,12 +67,12 @@ impl<'t> Printer<'t> {
     pub(super) fn call(&mut self, call: &'t Func) -> Result<()> {
         if call.form == FuncForm::SqlSyntax
             && let Some(syntax) =
-                keyword_syntax(&found(self.names.old.function(call.oid), "function", call.oid)?.name, &call.args)
+                keyword_syntax(&require_row(self.names.old.function(call.oid), "function", call.oid)?.name, &call.args)
         {
             return self.keyword_call(syntax, &call.args);
         }
         self.open_call(call.oid, &call.args)?;
-        self.between("", ")", |own| own.call_arguments(&call.args, call.variadic))
+        self.between("", ")", |printer| printer.call_arguments(&call.args, call.variadic))
     }
 
     fn keyword_call(&mut self, syntax: &str, args: &'t [Expr]) -> Result<()> {
@@ -104,22 +104,22 @@ impl<'t> Printer<'t> {
     }
 
     fn call_arguments(&mut self, args: &'t [Expr], is_variadic: bool) -> Result<()> {
-        self.separated(args.iter().enumerate(), ", ", |own, (at, arg)| {
-            own.push_if(is_variadic && at + 1 == args.len(), "VARIADIC ");
-            own.expr(arg, Casts::Shown)
+        self.separated(args.iter().enumerate(), ", ", |printer, (at, arg)| {
+            printer.push_if(is_variadic && at + 1 == args.len(), "VARIADIC ");
+            printer.expr(arg, Casts::Shown)
         })
     }
 
     /// Writes the name and the arguments of an SQL/JSON aggregate.
     fn open_json_call(&mut self, json: &JsonSyntax<'_>, args: &'t [Expr]) -> Result<()> {
         self.out.extend([json.name, "("]);
-        self.separated(args, " : ", |own, arg| own.expr(arg, Casts::Shown))
+        self.separated(args, " : ", |printer, arg| printer.expr(arg, Casts::Shown))
     }
 
     fn close_call(&mut self, json: Option<JsonSyntax<'_>>, filter: Option<&'t Expr>) -> Result<()> {
         self.out.extend([json.map_or("", |json| json.options), ")"]);
         let Some(condition) = filter else { return Ok(()) };
-        self.between(" FILTER (WHERE ", ")", |own| own.expr(condition, Casts::Hidden))
+        self.between(" FILTER (WHERE ", ")", |printer| printer.expr(condition, Casts::Hidden))
     }
 
     pub(super) fn aggregate(&mut self, call: &'t Aggref, json: Option<JsonSyntax<'_>>) -> Result<()> {
@@ -139,17 +139,17 @@ impl<'t> Printer<'t> {
                 [fixed @ .., Expr { kind: ExprKind::Array { elements, .. }, .. }]
                     if call.variadic && !call.distinct.is_empty() =>
                 {
-                    self.separated(fixed.iter().chain(elements), ", ", |own, arg| own.expr(arg, Casts::Shown))?
+                    self.separated(fixed.iter().chain(elements), ", ", |printer, arg| printer.expr(arg, Casts::Shown))?
                 }
                 _ => self.call_arguments(args, call.variadic)?,
             }
         }
 
         self.push_if(!call.order.is_empty(), if is_ordered_set { ") WITHIN GROUP (ORDER BY " } else { " ORDER BY " });
-        self.separated(&call.order, ", ", |own, key| {
+        self.separated(&call.order, ", ", |printer, key| {
             let expr = call.args.get(key.target).ok_or_else(|| malformed("the sort key of an aggregate"))?;
-            own.sort_expression(expr)?;
-            own.sort_order(key, expr.ty)
+            printer.sort_expression(expr)?;
+            printer.sort_order(key, expr.ty)
         })?;
         self.close_call(json, call.filter.as_deref())
     }
@@ -178,22 +178,22 @@ impl<'t> Printer<'t> {
     pub(super) fn window(&mut self, window: &'t WindowClause) -> Result<()> {
         let mut parts = Vec::from_iter(window.refname.as_deref().map(identifier));
         if window.refname.is_none() && !window.partition.is_empty() {
-            let write_key = |own: &mut Self, key: &SortGroup| own.sort_expression(own.target(key.target)?);
-            parts.push(self.text(|own| {
-                own.between("PARTITION BY ", "", |own| own.separated(&window.partition, ", ", write_key))
+            let write_key = |printer: &mut Self, key: &SortGroup| printer.sort_expression(printer.target(key.target)?);
+            parts.push(self.text(|printer| {
+                printer.between("PARTITION BY ", "", |printer| printer.separated(&window.partition, ", ", write_key))
             })?);
         }
         if !window.copied_order && !window.order.is_empty() {
-            let write_key = |own: &mut Self, key: &SortGroup| {
-                own.sort_expression(own.target(key.target)?)?;
-                own.sort_order(key, own.target(key.target)?.ty)
+            let write_key = |printer: &mut Self, key: &SortGroup| {
+                printer.sort_expression(printer.target(key.target)?)?;
+                printer.sort_order(key, printer.target(key.target)?.ty)
             };
-            parts.push(
-                self.text(|own| own.between("ORDER BY ", "", |own| own.separated(&window.order, ", ", write_key)))?,
-            );
+            parts.push(self.text(|printer| {
+                printer.between("ORDER BY ", "", |printer| printer.separated(&window.order, ", ", write_key))
+            })?);
         }
         if window.frame.is_explicit {
-            parts.push(self.text(|own| own.frame(&window.frame))?);
+            parts.push(self.text(|printer| printer.frame(&window.frame))?);
         }
 
         self.push(&format!("({})", parts.join(" ")));
@@ -204,16 +204,22 @@ impl<'t> Printer<'t> {
         self.push(["RANGE ", "ROWS ", "GROUPS "][frame.mode as usize]);
         self.push_if(frame.has_between, "BETWEEN ");
         let ends = [(frame.start_bound, &frame.start), (frame.end_bound, &frame.end)];
-        self.separated(ends.into_iter().take(1 + usize::from(frame.has_between)), " AND ", |own, (bound, offset)| {
-            let words = match bound {
-                FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING",
-                FrameBound::Preceding => " PRECEDING",
-                FrameBound::CurrentRow => "CURRENT ROW",
-                FrameBound::Following => " FOLLOWING",
-                FrameBound::UnboundedFollowing => "UNBOUNDED FOLLOWING",
-            };
-            own.between("", words, |own| offset.iter().try_for_each(|offset| own.expr(offset, Casts::Hidden)))
-        })?;
+        self.separated(
+            ends.into_iter().take(1 + usize::from(frame.has_between)),
+            " AND ",
+            |printer, (bound, offset)| {
+                let words = match bound {
+                    FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING",
+                    FrameBound::Preceding => " PRECEDING",
+                    FrameBound::CurrentRow => "CURRENT ROW",
+                    FrameBound::Following => " FOLLOWING",
+                    FrameBound::UnboundedFollowing => "UNBOUNDED FOLLOWING",
+                };
+                printer.between("", words, |printer| {
+                    offset.iter().try_for_each(|offset| printer.expr(offset, Casts::Hidden))
+                })
+            },
+        )?;
         self.push(["", " EXCLUDE CURRENT ROW", " EXCLUDE GROUP", " EXCLUDE TIES"][frame.exclusion as usize]);
         Ok(())
     }
@@ -242,7 +248,7 @@ impl<'t> Printer<'t> {
             ExprKind::Func(call) => !matches!(call.form, FuncForm::Operator(_)),
             other => matches!(other, ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::JsonCtor(_)),
         };
-        self.parenthesized_if(is_call || self.names.is_pretty(), |own| own.expr(expr, Casts::Shown))
+        self.parenthesized_if(is_call || self.names.is_pretty(), |printer| printer.expr(expr, Casts::Shown))
     }
 
     /// Writes the direction of a sort key of the type `ty`, as far as it differs from the default.

@@ -9,7 +9,7 @@ use pg::{
 
 use super::{
     Deparser, Rows, Style,
-    names::{found, identifier, literal},
+    names::{identifier, literal, require_row},
     printer::{Casts, Output, Printer, STEP, malformed},
 };
 use crate::{Analyzer, ExpressionScope, Place};
@@ -30,7 +30,7 @@ impl Deparser<'_> {
         target: Option<(u32, i32)>,
     ) -> Result<Expr> {
         let table = match rows {
-            Rows::Table(oid) | Rows::OldAndNew(oid) => Some(found(self.old.relation(oid), "relation", oid)?),
+            Rows::Table(oid) | Rows::OldAndNew(oid) => Some(require_row(self.old.relation(oid), "relation", oid)?),
             Rows::None | Rows::Columns(_) => None,
         };
         let scope = match (&table, rows) {
@@ -55,7 +55,7 @@ impl Deparser<'_> {
     /// Analyses and writes the CHECK condition of a domain over the type `base`.
     pub fn domain_check(&self, sql: &StoredSql, (ty, typmod): (u32, i32)) -> Result<String> {
         let scope =
-            ExpressionScope::Domain { ty, typmod, collation: found(self.old.type_of(ty), "type", ty)?.collation };
+            ExpressionScope::Domain { ty, typmod, collation: require_row(self.old.type_of(ty), "type", ty)?.collation };
         let condition = self
             .analyzer()
             .stored(sql, |analyzer| analyzer.standalone(sql.node()?, Place::DomainCheck, scope, None))?;
@@ -78,7 +78,7 @@ impl Deparser<'_> {
 
     /// Writes the condition of a policy, which is stored as the WHERE of the view with this oid.
     pub fn policy_condition(&self, view: u32) -> Result<String> {
-        let (query, _) = found(self.analyze_view(view)?, "policy condition", view)?;
+        let (query, _) = require_row(self.analyze_view(view)?, "policy condition", view)?;
         let (table, condition) =
             query.relations.first().zip(query.filter.as_ref()).ok_or_else(|| malformed("a policy"))?;
         self.expression(condition, Rows::Table(table.oid))
@@ -99,7 +99,7 @@ impl Deparser<'_> {
 
     /// Writes CREATE RULE. Only a text for display ends with a semicolon.
     pub fn rule_definition(&self, rule: &Rule) -> Result<String> {
-        let table = found(self.old.relation(rule.relation), "relation", rule.relation)?;
+        let table = require_row(self.old.relation(rule.relation), "relation", rule.relation)?;
         let body = self.analyzer().stored_rule(rule, &table)?;
         let root = self.root_query(Rows::OldAndNew(rule.relation))?;
         let event = match rule.event {
@@ -154,7 +154,7 @@ impl Deparser<'_> {
 
     /// Returns the present names of columns of a table, which are given by their names at analysis.
     fn renamed_columns(&self, table: u32, names: &[String]) -> Result<Vec<String>> {
-        let row = found(self.old.relation(table), "relation", table)?;
+        let row = require_row(self.old.relation(table), "relation", table)?;
         let slots = self.table_columns(table)?;
         let renamed = |name: &String| {
             let position = row.columns.iter().position(|column| column.name == *name);

@@ -12,7 +12,7 @@ use pg::{
 
 use super::{
     constant::TypeLabel,
-    names::{found, identifier},
+    names::{identifier, require_row},
     namespace::Namespace,
     printer::{Casts, Output, Printer, STEP, malformed},
 };
@@ -76,7 +76,7 @@ impl<'t> Printer<'t> {
                 self.arguments(&format!("NULLIF({}", self.names.marker(*operator)), args)
             }
             ExprKind::NamedArg(named) => {
-                self.between(&(identifier(&named.name) + " => "), "", |own| own.expr(&named.arg, casts))
+                self.between(&(identifier(&named.name) + " => "), "", |printer| printer.expr(&named.arg, casts))
             }
             // The element in the second argument of `pg_cast_elements`.
             ExprKind::CaseTest if self.names.is_stored() => self.type_name("NULL::", expr.ty, -1),
@@ -86,9 +86,9 @@ impl<'t> Printer<'t> {
             ExprKind::Case(case) => self.case(case),
             ExprKind::Row(fields, form) => self.row(expr, fields, *form),
             ExprKind::JoinRow(row) => self.join_row(row),
-            ExprKind::RowCompare(rows) => self.between("(", ")", |own| own.row_comparison(&rows.ops)),
+            ExprKind::RowCompare(rows) => self.between("(", ")", |printer| printer.row_comparison(&rows.ops)),
             ExprKind::Array { elements, .. } if elements.is_empty() => self.type_name("ARRAY[]::", expr.ty, -1),
-            ExprKind::Array { elements, .. } => self.between("ARRAY[", "]", |own| own.list(elements)),
+            ExprKind::Array { elements, .. } => self.between("ARRAY[", "]", |printer| printer.list(elements)),
             ExprKind::SubLink(link) => self.sublink(link),
             ExprKind::JsonValue(value) => self.json_value(value),
             ExprKind::JsonCtor(call) => self.json_constructor(call),
@@ -97,18 +97,18 @@ impl<'t> Printer<'t> {
             ExprKind::Xml(call) => self.xml(call),
             ExprKind::XmlTable(table) => self.xml_table(table),
             _ if let Some(words) = self.keyword(expr) => self.between(&words, "", |_| Ok(())),
-            _ => self.parenthesized_if(!self.names.is_pretty(), |own| own.predicate(expr, casts)),
+            _ => self.parenthesized_if(!self.names.is_pretty(), |printer| printer.predicate(expr, casts)),
         }
     }
 
     /// Writes expressions with commas between them.
     pub(super) fn list(&mut self, items: impl IntoIterator<Item = &'t Expr>) -> Result<()> {
-        self.separated(items, ", ", |own, item| own.expr(item, Casts::Shown))
+        self.separated(items, ", ", |printer, item| printer.expr(item, Casts::Shown))
     }
 
     /// Writes `open`, a list and a closing parenthesis.
     pub(super) fn arguments(&mut self, open: &str, items: impl IntoIterator<Item = &'t Expr>) -> Result<()> {
-        self.between(open, ")", |own| own.list(items))
+        self.between(open, ")", |printer| printer.list(items))
     }
 
     /// Writes an item of a list in which `t.*` would stand for the columns of `t`, so that a whole row needs a cast.
@@ -270,8 +270,8 @@ impl<'t> Printer<'t> {
 
     /// Writes an operand. In the other styles than the pretty one, each operation has parentheses of its own.
     pub(super) fn operand(&mut self, expr: &'t Expr, casts: Casts, parent: Parent) -> Result<()> {
-        self.parenthesized_if(self.names.is_pretty() && !self.binds_tightly(expr, parent), |own| {
-            own.expr(expr, casts)
+        self.parenthesized_if(self.names.is_pretty() && !self.binds_tightly(expr, parent), |printer| {
+            printer.expr(expr, casts)
         })?;
         // Two bare row constructors would be compared field by field.
         let is_constructor = expr.ty == oid::RECORD && matches!(expr.kind, ExprKind::Row(..));
@@ -284,12 +284,12 @@ impl<'t> Printer<'t> {
         let precedence = self.precedence(expr);
         let parent = |is_left| precedence.map_or(Parent::Other, |level| Parent::Arithmetic(level, is_left));
         let (right, left) = operands.split_last().ok_or_else(|| malformed("an operator without operands"))?;
-        self.parenthesized_if(!self.names.is_pretty(), |own| {
+        self.parenthesized_if(!self.names.is_pretty(), |printer| {
             if let Some(left) = left.first() {
-                own.between("", " ", |own| own.operand(left, Casts::Shown, parent(true)))?;
+                printer.between("", " ", |printer| printer.operand(left, Casts::Shown, parent(true)))?;
             }
-            own.out.extend([&name, " "]);
-            own.operand(right, Casts::Shown, parent(false))
+            printer.out.extend([&name, " "]);
+            printer.operand(right, Casts::Shown, parent(false))
         })
     }
 
@@ -299,13 +299,14 @@ impl<'t> Printer<'t> {
             ExprKind::Bool(connective, operands) => {
                 self.push_if(*connective == BoolOp::Not, "NOT ");
                 let word = if *connective == BoolOp::And { " AND " } else { " OR " };
-                return self.separated(operands.iter().enumerate(), word, |own, (at, operand)| {
+                return self.separated(operands.iter().enumerate(), word, |printer, (at, operand)| {
                     // Without a cast, the grammar would merge a first operand that has the same connective.
                     let is_nested = at == 0
                         && operands.len() > 1
                         && matches!(operand.kind, ExprKind::Bool(inner, _) if inner == *connective);
-                    let cast = if is_nested && own.names.is_stored() { "::boolean" } else { "" };
-                    own.between("", cast, |own| own.operand(operand, Casts::Hidden, Parent::Bool(*connective)))
+                    let cast = if is_nested && printer.names.is_stored() { "::boolean" } else { "" };
+                    printer
+                        .between("", cast, |printer| printer.operand(operand, Casts::Hidden, Parent::Bool(*connective)))
                 });
             }
             ExprKind::Distinct { operator, not, args, .. } => return self.distinct_test(*operator, *not, args),
@@ -327,7 +328,7 @@ impl<'t> Printer<'t> {
             }
             _ => return Err(malformed("this kind of expression")),
         };
-        self.between("", &words, |own| own.operand(operand, casts, Parent::Other))
+        self.between("", &words, |printer| printer.operand(operand, casts, Parent::Other))
     }
 
     /// Writes IS DISTINCT FROM. For display, its opposite is a negation.
@@ -336,8 +337,9 @@ impl<'t> Printer<'t> {
             if self.names.is_stored() && is_negated { ("NOT ", false) } else { ("", is_negated) };
         let words = format!("{} IS {inner_not}DISTINCT FROM ", self.names.marker(operator));
         self.push_if(has_outer_not, "NOT ");
-        self.parenthesized_if(has_outer_not && !self.names.is_pretty(), |own| {
-            own.separated(operands, &words, |own, operand| own.operand(operand, Casts::Shown, Parent::Other))
+        self.parenthesized_if(has_outer_not && !self.names.is_pretty(), |printer| {
+            printer
+                .separated(operands, &words, |printer, operand| printer.operand(operand, Casts::Shown, Parent::Other))
         })
     }
 
@@ -345,11 +347,11 @@ impl<'t> Printer<'t> {
         let [value, array] = operands else { return Err(malformed("ANY without two operands")) };
         self.operand(value, Casts::Shown, Parent::Other)?;
         let open = format!(" {} {} (", self.names.operator_name(operator)?, if is_any { "ANY" } else { "ALL" });
-        self.between(&open, ")", |own| {
-            own.operand(array, Casts::Shown, Parent::Other)?;
+        self.between(&open, ")", |printer| {
+            printer.operand(array, Casts::Shown, Parent::Other)?;
             // Without a cast, the value would be compared with the subquery's rows and not with its one array.
             let is_subquery = matches!(&array.kind, ExprKind::SubLink(link) if link.kind == SubLinkKind::Expr);
-            if is_subquery { own.type_label(array) } else { Ok(()) }
+            if is_subquery { printer.type_label(array) } else { Ok(()) }
         })
     }
 
@@ -388,8 +390,9 @@ impl<'t> Printer<'t> {
             Some(value) if operand.ty == cast.ty && operand.typmod < 0 => {
                 self.constant(operand, value, TypeLabel::Never)?
             }
-            _ => self
-                .parenthesized_if(!self.names.is_pretty(), |own| own.operand(operand, Casts::Hidden, Parent::Other))?,
+            _ => self.parenthesized_if(!self.names.is_pretty(), |printer| {
+                printer.operand(operand, Casts::Hidden, Parent::Other)
+            })?,
         }
         if self.names.is_stored() && matches!(operand.strip_implicit().kind, ExprKind::Array { .. }) {
             self.type_label(operand.strip_implicit())?;
@@ -418,19 +421,23 @@ impl<'t> Printer<'t> {
         form: CastForm,
         element: Option<&'t Expr>,
     ) -> Result<()> {
-        let value =
-            self.text(|own| own.between("pg_catalog.pg_cast_operand(", ")", |own| own.expr(operand, Casts::Hidden)))?;
+        let value = self.text(|printer| {
+            printer.between("pg_catalog.pg_cast_operand(", ")", |printer| printer.expr(operand, Casts::Hidden))
+        })?;
         let target = self.names.type_name(cast.ty, cast.typmod)?;
         let conversion = match &cast.kind {
             _ if let Some(element) = element => {
-                format!("pg_catalog.pg_cast_elements({value}, {})", self.text(|own| own.expr(element, Casts::Shown))?)
+                format!(
+                    "pg_catalog.pg_cast_elements({value}, {})",
+                    self.text(|printer| printer.expr(element, Casts::Shown))?
+                )
             }
             ExprKind::Func(call) => {
-                let rest = self.text(|own| {
+                let rest = self.text(|printer| {
                     call.args
                         .iter()
                         .skip(1)
-                        .try_for_each(|arg| own.between(", ", "", |own| own.expr(arg, Casts::Shown)))
+                        .try_for_each(|arg| printer.between(", ", "", |printer| printer.expr(arg, Casts::Shown)))
                 })?;
                 format!("{}({value}{rest})", self.names.function_name(call.oid)?)
             }
@@ -448,7 +455,7 @@ impl<'t> Printer<'t> {
         self.line(0, "CASE");
         self.state.indent += STEP / 2;
         if let Some(operand) = &case.arg {
-            self.between(" ", "", |own| own.expr(operand, Casts::Shown))?;
+            self.between(" ", "", |printer| printer.expr(operand, Casts::Shown))?;
         }
 
         for (condition, result) in &case.whens {
@@ -457,12 +464,12 @@ impl<'t> Printer<'t> {
             self.line(0, "WHEN ");
             self.expr(comparison.and_then(|(_, operands)| operands.get(1)).unwrap_or(condition), Casts::Hidden)?;
             self.push(&comparison.map(|(operator, _)| self.names.marker(operator)).unwrap_or_default());
-            self.between(" THEN ", "", |own| own.expr(result, Casts::Shown))?;
+            self.between(" THEN ", "", |printer| printer.expr(result, Casts::Shown))?;
         }
 
         self.push(gap);
         self.line(0, "ELSE ");
-        self.between("", gap, |own| own.expr(&case.default, Casts::Shown))?;
+        self.between("", gap, |printer| printer.expr(&case.default, Casts::Shown))?;
         self.line(-STEP / 2, "END");
         Ok(())
     }
@@ -470,18 +477,18 @@ impl<'t> Printer<'t> {
     fn subscript(&mut self, part: &'t Subscript) -> Result<()> {
         let container = part.container.strip_implicit();
         let is_bare = matches!(container.kind, ExprKind::Var(_) | ExprKind::FieldSelect(..));
-        self.parenthesized_if(!is_bare, |own| own.expr(container, Casts::Hidden))?;
+        self.parenthesized_if(!is_bare, |printer| printer.expr(container, Casts::Hidden))?;
         self.brackets(part)?;
-        part.assign.iter().try_for_each(|value| self.between(" := ", "", |own| own.expr(value, Casts::Hidden)))
+        part.assign.iter().try_for_each(|value| self.between(" := ", "", |printer| printer.expr(value, Casts::Hidden)))
     }
 
     /// Writes the subscripts of a container.
     pub(super) fn brackets(&mut self, part: &'t Subscript) -> Result<()> {
         for (at, upper) in part.upper.iter().enumerate() {
             let bounds = part.lower.iter().filter_map(|lower| lower.get(at)).chain([upper]);
-            self.between("[", "]", |own| {
-                own.separated(bounds, ":", |own, bound| {
-                    bound.iter().try_for_each(|bound| own.expr(bound, Casts::Hidden))
+            self.between("[", "]", |printer| {
+                printer.separated(bounds, ":", |printer, bound| {
+                    bound.iter().try_for_each(|bound| printer.expr(bound, Casts::Hidden))
                 })
             })?;
         }
@@ -490,7 +497,7 @@ impl<'t> Printer<'t> {
 
     fn field_select(&mut self, row: &'t Expr, field: usize) -> Result<()> {
         let is_bare = matches!(row.kind, ExprKind::Subscript(_) | ExprKind::FieldSelect(..));
-        self.parenthesized_if(!is_bare, |own| own.expr(row, Casts::Shown))?;
+        self.parenthesized_if(!is_bare, |printer| printer.expr(row, Casts::Shown))?;
         self.field(row, field)
     }
 
@@ -539,10 +546,10 @@ impl<'t> Printer<'t> {
             None => fields.iter().map(Some).collect(),
         };
 
-        self.between("ROW(", ")", |own| {
-            own.separated(fields, ", ", |own, field| match field {
-                Some(field) => own.row_item(field, Casts::Shown),
-                None => own.between("NULL", "", |_| Ok(())),
+        self.between("ROW(", ")", |printer| {
+            printer.separated(fields, ", ", |printer, field| match field {
+                Some(field) => printer.row_item(field, Casts::Shown),
+                None => printer.between("NULL", "", |_| Ok(())),
             })
         })?;
         if form == CastForm::Explicit && row.ty != oid::RECORD { self.type_name("::", row.ty, -1) } else { Ok(()) }
@@ -573,20 +580,20 @@ impl<'t> Printer<'t> {
         if !self.names.is_stored() || operators.len() == 1 {
             return self.names.operator_name(first);
         }
-        let name = found(self.names.catalog.operator(first), "operator", first)?.name.clone();
+        let name = require_row(self.names.catalog.operator(first), "operator", first)?.name.clone();
         Ok(operators.iter().fold(name, |text, operator| text + &self.names.marker(*operator)))
     }
 
     /// Writes the left (0) or right (1) operands of the comparisons of two rows' fields.
     fn row_side(&mut self, comparisons: &'t [Expr], side: usize) -> Result<()> {
         let fields = comparisons.iter().filter_map(|pair| as_operation(pair.strip_implicit())?.1.get(side));
-        self.separated(fields, ", ", |own, field| own.row_item(field, Casts::Shown))
+        self.separated(fields, ", ", |printer, field| printer.row_item(field, Casts::Shown))
     }
 
     fn row_comparison(&mut self, comparisons: &'t [Expr]) -> Result<()> {
-        self.between("ROW(", ") ", |own| own.row_side(comparisons, 0))?;
+        self.between("ROW(", ") ", |printer| printer.row_side(comparisons, 0))?;
         self.push(&self.field_operator(comparisons)?);
-        self.between(" ROW(", ")", |own| own.row_side(comparisons, 1))
+        self.between(" ROW(", ")", |printer| printer.row_side(comparisons, 1))
     }
 
     fn sublink(&mut self, link: &'t SubLink) -> Result<()> {
@@ -604,7 +611,7 @@ impl<'t> Printer<'t> {
                         operands.iter().take(1).try_for_each(|left| self.operand(left, Casts::Shown, Parent::Other))?
                     }
                     Some((_, operands)) => self.list(operands.first())?,
-                    None => self.between("(", ")", |own| own.row_side(comparisons, 0))?,
+                    None => self.between("(", ")", |printer| printer.row_side(comparisons, 0))?,
                 }
 
                 let words = match (kind, self.field_operator(comparisons)?) {
@@ -619,6 +626,6 @@ impl<'t> Printer<'t> {
             (None, SubLinkKind::Array) => ("ARRAY(".to_owned(), ")"),
             (None, _) => ("(".to_owned(), ")"),
         };
-        self.between(&open, close, |own| own.query(&link.query, Output::default()))
+        self.between(&open, close, |printer| printer.query(&link.query, Output::default()))
     }
 }

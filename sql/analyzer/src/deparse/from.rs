@@ -27,7 +27,7 @@ impl<'t> Printer<'t> {
         self.clause(words, 2);
         self.source(query, first)?;
         for item in others {
-            let text = self.text(|own| own.source(query, item))?;
+            let text = self.text(|printer| printer.source(query, item))?;
             self.push(", ");
             self.list_item(&text, true, false);
         }
@@ -46,9 +46,9 @@ impl<'t> Printer<'t> {
             Relation { oid: 1.., .. } => self.table(relation)?,
             Relation { cte: Some(reference), .. } => self.name("", &reference.name),
             Relation { subquery: Some(inner), .. } => {
-                self.between("(", ")", |own| own.query(inner, Output { names: &[], is_named: true }))?
+                self.between("(", ")", |printer| printer.query(inner, Output { names: &[], is_named: true }))?
             }
-            Relation { values: Some(rows), .. } => self.between("(", ")", |own| own.values(rows))?,
+            Relation { values: Some(rows), .. } => self.between("(", ")", |printer| printer.values(rows))?,
             Relation { function: Some(function), .. } if is_table_function(relation) => {
                 self.list(function.calls.iter().map(|(call, _)| call))?
             }
@@ -61,9 +61,11 @@ impl<'t> Printer<'t> {
 
         let Some(sample) = &relation.tablesample else { return Ok(()) };
         let open = format!(" TABLESAMPLE {} (", self.names.function_name(sample.handler)?);
-        self.between(&open, ")", |own| own.separated(&sample.args, ", ", |own, arg| own.expr(arg, Casts::Hidden)))?;
+        self.between(&open, ")", |printer| {
+            printer.separated(&sample.args, ", ", |printer, arg| printer.expr(arg, Casts::Hidden))
+        })?;
         let Some(seed) = &sample.repeatable else { return Ok(()) };
-        self.between(" REPEATABLE (", ")", |own| own.expr(seed, Casts::Hidden))
+        self.between(" REPEATABLE (", ")", |printer| printer.expr(seed, Casts::Hidden))
     }
 
     /// Writes the name of a table or view. It has its schema if a WITH query would hide it.
@@ -111,12 +113,12 @@ impl<'t> Printer<'t> {
             (calls, _) => {
                 let mut columns = &relation.columns[..];
                 self.push("ROWS FROM(");
-                self.separated(calls.iter().zip(&function.coldefs), ", ", |own, ((call, count), is_defined)| {
+                self.separated(calls.iter().zip(&function.coldefs), ", ", |printer, ((call, count), is_defined)| {
                     let defined = columns.split_off(..*count).unwrap_or_default();
-                    own.source_call(call)?;
-                    own.push_if(*is_defined, " AS ");
+                    printer.source_call(call)?;
+                    printer.push_if(*is_defined, " AS ");
                     let names = Vec::from_iter(defined.iter().map(|column| column.name.clone()));
-                    if *is_defined { own.column_definitions(&names, defined) } else { Ok(()) }
+                    if *is_defined { printer.column_definitions(&names, defined) } else { Ok(()) }
                 })?;
                 self.push(")");
             }
@@ -131,19 +133,19 @@ impl<'t> Printer<'t> {
         if looks_like_call(call) {
             return self.expr(call, Casts::Shown);
         }
-        self.between("CAST(", "", |own| own.expr(call, Casts::Hidden))?;
-        self.between("", ")", |own| own.type_name(" AS ", call.ty, call.typmod))
+        self.between("CAST(", "", |printer| printer.expr(call, Casts::Hidden))?;
+        self.between("", ")", |printer| printer.type_name(" AS ", call.ty, call.typmod))
     }
 
     fn column_definitions(&mut self, names: &[String], columns: &[Column]) -> Result<()> {
         self.push("(");
-        self.separated(names.iter().zip(columns), ", ", |own, (name, column)| {
-            own.name("", name);
-            own.type_name(" ", column.ty, column.typmod)?;
+        self.separated(names.iter().zip(columns), ", ", |printer, (name, column)| {
+            printer.name("", name);
+            printer.type_name(" ", column.ty, column.typmod)?;
             if column.collation != 0
-                && own.names.old.type_of(column.ty).is_some_and(|row| row.collation != column.collation)
+                && printer.names.old.type_of(column.ty).is_some_and(|row| row.collation != column.collation)
             {
-                own.out.extend([" COLLATE ", &own.names.collation_name(column.collation)?]);
+                printer.out.extend([" COLLATE ", &printer.names.collation_name(column.collation)?]);
             }
             Ok(())
         })?;
@@ -156,8 +158,8 @@ impl<'t> Printer<'t> {
         if let Some(level) = self.levels.last_mut() {
             level.open_joins.push(join);
         }
-        self.parenthesized_if(!is_pretty || join.alias.is_some(), |own| {
-            own.source(query, &join.left)?;
+        self.parenthesized_if(!is_pretty || join.alias.is_some(), |printer| {
+            printer.source(query, &join.left)?;
             let words = match join.kind {
                 JoinKind::Inner if join.on.is_none() => " CROSS JOIN ",
                 JoinKind::Inner => " JOIN ",
@@ -165,10 +167,10 @@ impl<'t> Printer<'t> {
                 JoinKind::Right => " RIGHT JOIN ",
                 JoinKind::Full => " FULL JOIN ",
             };
-            own.clause(words, STEP / 2);
+            printer.clause(words, STEP / 2);
             let is_nested = matches!(&join.right, FromItem::Join(right) if right.alias.is_none());
-            own.parenthesized_if(is_pretty && is_nested, |own| own.source(query, &join.right))?;
-            own.join_condition(item, join)
+            printer.parenthesized_if(is_pretty && is_nested, |printer| printer.source(query, &join.right))?;
+            printer.join_condition(item, join)
         })?;
         if let Some(level) = self.levels.last_mut() {
             level.open_joins.pop();
@@ -194,7 +196,7 @@ impl<'t> Printer<'t> {
             }
             Some(condition) => {
                 self.push(" ON ");
-                self.parenthesized_if(!self.names.is_pretty(), |own| own.expr(condition, Casts::Hidden))?;
+                self.parenthesized_if(!self.names.is_pretty(), |printer| printer.expr(condition, Casts::Hidden))?;
             }
             None if join.kind == JoinKind::Inner => {}
             None => self.push(if self.names.is_stored() { " ON TRUE::boolean" } else { " ON TRUE" }),

@@ -33,7 +33,9 @@ fn collect_paths<'p>(plan: &'p JsonTablePlan, all: &mut Vec<&'p JsonTableScan>) 
 
 impl<'t> Printer<'t> {
     pub(super) fn json_value(&mut self, value: &'t JsonValue) -> Result<()> {
-        self.between("", &format_words(value.format), |own| own.expr(value.formatted.strip_implicit(), Casts::Hidden))
+        self.between("", &format_words(value.format), |printer| {
+            printer.expr(value.formatted.strip_implicit(), Casts::Hidden)
+        })
     }
 
     /// Returns a RETURNING clause. Only `jsonb` has another format than JSON by default.
@@ -62,10 +64,10 @@ impl<'t> Printer<'t> {
             Some((_, ExprKind::Agg(inner))) => self.aggregate(inner, Some(JsonSyntax { name, options })),
             Some((_, ExprKind::Window(inner))) => self.window_call(inner, Some(JsonSyntax { name, options })),
             Some((computed, _)) => self.expr(computed, Casts::Shown),
-            None => self.between(&format!("{name}("), &format!("{options})"), |own| {
+            None => self.between(&format!("{name}("), &format!("{options})"), |printer| {
                 let members = call.args.chunks(if call.kind == Object { 2 } else { 1 });
-                own.separated(members, ", ", |own, member| {
-                    own.separated(member, " : ", |own, part| own.expr(part, Casts::Shown))
+                printer.separated(members, ", ", |printer, member| {
+                    printer.separated(member, " : ", |printer, part| printer.expr(part, Casts::Shown))
                 })
             }),
         }
@@ -80,19 +82,19 @@ impl<'t> Printer<'t> {
 
     pub(super) fn json_query_function(&mut self, call: &'t JsonExpr, casts: Casts) -> Result<()> {
         let open = ["JSON_EXISTS(", "JSON_QUERY(", "JSON_VALUE("][call.op as usize];
-        self.between(open, ", ", |own| own.expr(&call.formatted, casts))?;
+        self.between(open, ", ", |printer| printer.expr(&call.formatted, casts))?;
         self.json_path(&call.path, casts)?;
         self.push_if(!call.passing.is_empty(), " PASSING ");
-        self.separated(&call.passing, ", ", |own, (name, value)| own.aliased(value, name, casts))?;
+        self.separated(&call.passing, ", ", |printer, (name, value)| printer.aliased(value, name, casts))?;
         if call.op != JsonExprOp::Exists {
             self.push(&self.returning_words(call.returning)?);
         }
-        self.between("", ")", |own| own.json_options(call))
+        self.between("", ")", |printer| printer.json_options(call))
     }
 
     /// Writes `value AS name`.
     pub(super) fn aliased(&mut self, value: &'t Expr, name: &str, casts: Casts) -> Result<()> {
-        self.between("", &format!(" AS {}", identifier(name)), |own| own.expr(value, casts))
+        self.between("", &format!(" AS {}", identifier(name)), |printer| printer.expr(value, casts))
     }
 
     /// Writes the clauses on wrappers and quotes, and the behaviours that are not the default.
@@ -114,7 +116,7 @@ impl<'t> Printer<'t> {
             self.out.extend([" ", kind.name()]);
             if let Some(value) = expr.as_ref().filter(|_| *kind == JsonBehaviorKind::Default) {
                 let casts = if self.names.is_stored() { Casts::Hidden } else { Casts::Shown };
-                self.between(" ", "", |own| own.expr(value, casts))?;
+                self.between(" ", "", |printer| printer.expr(value, casts))?;
             }
             self.push(event);
         }
@@ -131,16 +133,16 @@ impl<'t> Printer<'t> {
         let JsonTablePlan::Scan(root) = &table.plan else { return Err(malformed("JSON_TABLE without a path")) };
         self.push("JSON_TABLE(");
         self.line(LEVEL, "");
-        self.between("", ", ", |own| own.expr(&table.context, Casts::Shown))?;
+        self.between("", ", ", |printer| printer.expr(&table.context, Casts::Shown))?;
         self.row_path(&root.path, &root.name)?;
 
         if !table.passing.is_empty() {
             self.push(" ");
             self.line(0, "PASSING ");
             self.state.indent += LEVEL;
-            self.separated(&table.passing, ", ", |own, (name, value)| {
-                own.line(0, "");
-                own.aliased(value, name, Casts::Hidden)
+            self.separated(&table.passing, ", ", |printer, (name, value)| {
+                printer.line(0, "");
+                printer.aliased(value, name, Casts::Hidden)
             })?;
             self.state.indent -= LEVEL;
         }
@@ -155,19 +157,19 @@ impl<'t> Printer<'t> {
         self.push(" ");
         self.line(0, "COLUMNS (");
         self.state.indent += LEVEL;
-        self.separated(table.columns.get(scan.columns.clone()).unwrap_or_default(), ", ", |own, column| {
-            own.line(0, &identifier(&column.name));
+        self.separated(table.columns.get(scan.columns.clone()).unwrap_or_default(), ", ", |printer, column| {
+            printer.line(0, &identifier(&column.name));
             let Some(Expr { kind: ExprKind::JsonExpr(call), .. }) = &column.expr else {
-                own.push(" FOR ORDINALITY");
+                printer.push(" FOR ORDINALITY");
                 return Ok(());
             };
-            own.type_name(" ", column.ty, column.typmod)?;
-            own.push_if(call.op == JsonExprOp::Exists, " EXISTS");
-            if call.op == JsonExprOp::Query && own.names.is_string(column.ty) {
-                own.push(" FORMAT JSON");
+            printer.type_name(" ", column.ty, column.typmod)?;
+            printer.push_if(call.op == JsonExprOp::Exists, " EXISTS");
+            if call.op == JsonExprOp::Query && printer.names.is_string(column.ty) {
+                printer.push(" FORMAT JSON");
             }
-            own.between(" PATH ", "", |own| own.json_path(&call.path, Casts::Shown))?;
-            own.json_options(call)
+            printer.between(" PATH ", "", |printer| printer.json_path(&call.path, Casts::Shown))?;
+            printer.json_options(call)
         })?;
 
         let mut nested = Vec::new();

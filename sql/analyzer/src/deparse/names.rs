@@ -19,14 +19,14 @@ pub fn literal(text: &str) -> String {
 }
 
 /// Returns the row that a look-up by oid has found.
-pub(super) fn found<T>(row: Option<T>, kind: &str, oid: u32) -> Result<T> {
+pub(super) fn require_row<T>(row: Option<T>, kind: &str, oid: u32) -> Result<T> {
     row.ok_or_else(|| Error::internal(format!("cache lookup failed for {kind} {oid}")))
 }
 
 impl Deparser<'_> {
     /// Returns the name of a schema, with a dot. The session's own temporary schema is shown as `pg_temp`.
     fn qualifier(&self, namespace: u32) -> Result<String> {
-        let schema = found(self.catalog.schema(namespace), "namespace", namespace)?;
+        let schema = require_row(self.catalog.schema(namespace), "namespace", namespace)?;
         let is_own = self.path.contains(&namespace) && oids::temporary_schema(&schema.name, false) == namespace;
         Ok(if is_own { "pg_temp.".to_owned() } else { identifier(&schema.name) + "." })
     }
@@ -67,13 +67,13 @@ impl Deparser<'_> {
     }
 
     fn formatted_type(&self, oid: u32, typmod: Option<i32>) -> Result<String> {
-        found(self.catalog.type_of(oid), "type", oid)?;
+        require_row(self.catalog.type_of(oid), "type", oid)?;
         Ok(pg::kernel::format_type(&**self.catalog, &self.session.schemas, oid, typmod))
     }
 
     /// The name of a table, view, sequence or index.
     pub fn relation_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.relation(oid), "relation", oid)?;
+        let row = require_row(self.catalog.relation(oid), "relation", oid)?;
         if self.is_stored() {
             return self.qualified_name(row.namespace, &row.name);
         }
@@ -82,7 +82,7 @@ impl Deparser<'_> {
 
     /// The name of a relation with its schema.
     pub fn qualified_relation_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.relation(oid), "relation", oid)?;
+        let row = require_row(self.catalog.relation(oid), "relation", oid)?;
         self.qualified_name(row.namespace, &row.name)
     }
 
@@ -98,7 +98,7 @@ impl Deparser<'_> {
 
     /// The name of a function in a call with arguments of these types, for which another overload may be exact.
     pub(super) fn called_name(&self, oid: u32, types: &[u32]) -> Result<String> {
-        let row = found(self.catalog.function(oid), "function", oid)?;
+        let row = require_row(self.catalog.function(oid), "function", oid)?;
         if let Some(schema) = self.pin(oid) {
             return Ok(schema + &identifier(&row.name));
         }
@@ -115,13 +115,13 @@ impl Deparser<'_> {
 
     /// The name of a function with its real schema, never pinned, for places that look it up by exact argument types.
     pub fn qualified_function_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.function(oid), "function", oid)?;
+        let row = require_row(self.catalog.function(oid), "function", oid)?;
         self.qualified_name(row.namespace, &row.name)
     }
 
     /// An operator as it stands in an expression: `+` or `OPERATOR(schema.+)`.
     pub fn operator_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.operator(oid), "operator", oid)?;
+        let row = require_row(self.catalog.operator(oid), "operator", oid)?;
         let Operator { name, namespace, left, right, .. } = &*row;
         let schema = match self.pin(oid) {
             Some(schema) => schema,
@@ -137,14 +137,14 @@ impl Deparser<'_> {
 
     /// The name of a collation. A stored text pins it.
     pub fn collation_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.collation(oid), "collation", oid)?;
+        let row = require_row(self.catalog.collation(oid), "collation", oid)?;
         let has_rival = |schema| self.catalog.collation_named(schema, &row.name).is_some();
         self.pinned_name(oid, row.namespace, &row.name, has_rival)
     }
 
     /// The name of an operator class. A stored text pins it.
     pub fn operator_class_name(&self, oid: u32) -> Result<String> {
-        let row = found(self.catalog.operator_class(oid), "opclass", oid)?;
+        let row = require_row(self.catalog.operator_class(oid), "opclass", oid)?;
         let has_rival = |schema| self.catalog.operator_class_named(row.method, schema, &row.name).is_some();
         self.pinned_name(oid, row.namespace, &row.name, has_rival)
     }

@@ -14,7 +14,7 @@ use pg::{
     tree::{self, Expr, ExprKind, FromItem, Join, Query, Relation},
 };
 
-use super::{Deparser, Rows, names::found};
+use super::{Deparser, Rows, names::require_row};
 
 /// The greatest length of a name, in bytes.
 const NAME_LENGTH: usize = 63;
@@ -61,13 +61,13 @@ pub(super) struct Namespace<'t> {
     merged_names: Option<Vec<String>>,
 }
 
-fn unique_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let mut name = wanted.to_owned();
+fn unique_name(preferred: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut name = preferred.to_owned();
     let mut number = 0;
     while is_taken(&name) {
         number += 1;
         let suffix = format!("_{number}");
-        name = format!("{}{suffix}", &wanted[..wanted.floor_char_boundary(NAME_LENGTH - suffix.len())]);
+        name = format!("{}{suffix}", &preferred[..wanted.floor_char_boundary(NAME_LENGTH - suffix.len())]);
     }
     name
 }
@@ -165,7 +165,7 @@ impl<'t> Namespace<'t> {
         for (at, (relation, item)) in query.relations.iter().zip(&mut self.relations).enumerate() {
             let own_name = match relation.oid {
                 oid if oid != 0 && relation.alias.is_none() => {
-                    found(names.catalog.relation(oid), "relation", oid)?.name.clone()
+                    require_row(names.catalog.relation(oid), "relation", oid)?.name.clone()
                 }
                 _ => relation.name.clone(),
             };
@@ -266,8 +266,9 @@ fn name_columns(item: &mut Item, mut columns: Vec<Slot>, aliases: &[String], mer
 impl Deparser<'_> {
     /// Builds the level around a stand-alone expression or a statement.
     pub(super) fn root_query(&self, rows: Rows<'_>) -> Result<Query> {
-        let table =
-            |oid| Ok::<_, pg::Error>(crate::scope::table_relation(&*found(self.old.relation(oid), "relation", oid)?));
+        let table = |oid| {
+            Ok::<_, pg::Error>(crate::scope::table_relation(&*require_row(self.old.relation(oid), "relation", oid)?))
+        };
         let aliased = |oid, name: &str| {
             table(oid).map(|relation| Relation { name: name.to_owned(), alias: Some(Vec::new()), ..relation })
         };
@@ -282,8 +283,8 @@ impl Deparser<'_> {
 
     /// Returns the columns of a table, a view or a composite type.
     pub(super) fn table_columns(&self, oid: u32) -> Result<Vec<Slot>> {
-        let old = found(self.old.relation(oid), "relation", oid)?;
-        let new = found(self.catalog.relation(oid), "relation", oid)?;
+        let old = require_row(self.old.relation(oid), "relation", oid)?;
+        let new = require_row(self.catalog.relation(oid), "relation", oid)?;
         let slots = new.columns.iter().enumerate().map(|(at, column)| {
             let by_number = || old.columns.iter().position(|before| before.number == column.number);
             Slot { position: if Arc::ptr_eq(&old, &new) { Some(at) } else { by_number() }, name: column.name.clone() }

@@ -91,7 +91,7 @@ impl<'t> Printer<'t> {
                 self.type_name(before, inner.ty, -1)?;
                 self.out.extend([" ", &super::literal(&self.names.value_text(inner.ty, value)?)]);
             }
-            None => self.between(before, "", |own| own.expr(mark, Casts::Hidden))?,
+            None => self.between(before, "", |printer| printer.expr(mark, Casts::Hidden))?,
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl<'t> Printer<'t> {
         let is_bare =
             leaf.ctes.is_empty() && leaf.sort.is_empty() && leaf.row_marks.is_empty() && leaf.set_op.is_none();
         let has_limit = leaf.limit_clause.offset.is_some() || leaf.limit_clause.count.is_some();
-        self.parenthesized_if(!is_bare || has_limit, |own| own.query(leaf, own.state.output))
+        self.parenthesized_if(!is_bare || has_limit, |printer| printer.query(leaf, printer.state.output))
     }
 
     /// Returns the rows of a query that is a bare VALUES list whose columns have their own names.
@@ -151,8 +151,10 @@ impl<'t> Printer<'t> {
 
     pub(super) fn values(&mut self, rows: &'t [Vec<Expr>]) -> Result<()> {
         self.push("VALUES ");
-        self.separated(rows, ", ", |own, row| {
-            own.between("(", ")", |own| own.separated(row, ",", |own, item| own.row_item(item, Casts::Hidden)))
+        self.separated(rows, ", ", |printer, row| {
+            printer.between("(", ")", |printer| {
+                printer.separated(row, ",", |printer, item| printer.row_item(item, Casts::Hidden))
+            })
         })
     }
 
@@ -164,7 +166,9 @@ impl<'t> Printer<'t> {
 
         self.push(if query.distinct_clause.keys.is_empty() { "SELECT" } else { "SELECT DISTINCT" });
         if query.distinct_clause.is_on {
-            self.between(" ON (", ")", |own| own.keys(query.distinct_clause.keys.iter().map(|key| key.target)))?;
+            self.between(" ON (", ")", |printer| {
+                printer.keys(query.distinct_clause.keys.iter().map(|key| key.target))
+            })?;
         }
         self.select_list(query)?;
 
@@ -176,7 +180,7 @@ impl<'t> Printer<'t> {
             self.state.is_in_group_by = true;
             match &query.grouping.sets[..] {
                 [] => self.keys(query.grouping.keys.iter().map(|key| key.target))?,
-                sets => self.separated(sets, ", ", |own, set| own.grouping_set(set, false))?,
+                sets => self.separated(sets, ", ", |printer, set| printer.grouping_set(set, false))?,
             }
             self.state.is_in_group_by = false;
         }
@@ -186,9 +190,9 @@ impl<'t> Printer<'t> {
         if !named.is_empty() {
             self.clause(" WINDOW ", 1);
         }
-        self.separated(named, ", ", |own, (name, window)| {
-            own.name("", name);
-            own.between(" AS ", "", |own| own.window(window))
+        self.separated(named, ", ", |printer, (name, window)| {
+            printer.name("", name);
+            printer.between(" AS ", "", |printer| printer.window(window))
         })
     }
 
@@ -210,7 +214,7 @@ impl<'t> Printer<'t> {
                 Some(column) => column.name,
                 None => (!is_named && !self.names.is_stored()).then(|| UNNAMED.to_owned()),
             };
-            let mut item = self.text(|own| own.row_item(&target.expr, casts))?;
+            let mut item = self.text(|printer| printer.row_item(&target.expr, casts))?;
             let name = names.get(at).unwrap_or(&target.name);
             if own_name.as_ref() != Some(name) {
                 item.extend([" AS ", &super::identifier(name)]);
@@ -227,13 +231,13 @@ impl<'t> Printer<'t> {
     /// after a set operation, and in a stored text.
     fn keys(&mut self, targets: impl IntoIterator<Item = usize>) -> Result<()> {
         let query = self.level(0)?.query;
-        self.separated(targets, ", ", |own, at| {
+        self.separated(targets, ", ", |printer, at| {
             let is_output = query.targets.get(at).is_some_and(|target| !target.junk);
-            if is_output && (query.set_op.is_some() || own.names.is_stored()) {
-                own.push(&(at + 1).to_string());
+            if is_output && (query.set_op.is_some() || printer.names.is_stored()) {
+                printer.push(&(at + 1).to_string());
                 return Ok(());
             }
-            own.sort_expression(own.target(at)?)
+            printer.sort_expression(printer.target(at)?)
         })
     }
 
@@ -241,14 +245,16 @@ impl<'t> Printer<'t> {
         let (open, items) = match set {
             GroupingSet::Empty => return self.between("(", ")", |_| Ok(())),
             GroupingSet::Simple(keys) => {
-                return self.parenthesized_if(is_in_sets || keys.len() != 1, |own| own.keys(keys.iter().copied()));
+                return self
+                    .parenthesized_if(is_in_sets || keys.len() != 1, |printer| printer.keys(keys.iter().copied()));
             }
             GroupingSet::Rollup(items) => ("ROLLUP(", items),
             GroupingSet::Cube(items) => ("CUBE(", items),
             GroupingSet::Sets(items) => ("GROUPING SETS (", items),
         };
-        self.between(open, ")", |own| {
-            own.separated(items, ", ", |own, item| own.grouping_set(item, matches!(set, GroupingSet::Sets(_))))
+        self.between(open, ")", |printer| {
+            printer
+                .separated(items, ", ", |printer, item| printer.grouping_set(item, matches!(set, GroupingSet::Sets(_))))
         })
     }
 
@@ -257,16 +263,16 @@ impl<'t> Printer<'t> {
         if !query.sort.is_empty() {
             self.clause(" ORDER BY ", 1);
         }
-        self.separated(&query.sort, ", ", |own, key| {
-            own.keys([key.target])?;
-            own.sort_order(key, own.target(key.target)?.ty)
+        self.separated(&query.sort, ", ", |printer, key| {
+            printer.keys([key.target])?;
+            printer.sort_order(key, printer.target(key.target)?.ty)
         })?;
 
         self.condition(" OFFSET ", 0, query.limit_clause.offset.as_ref())?;
         match &query.limit_clause.count {
             Some(count) if query.limit_clause.with_ties => {
                 self.clause(" FETCH FIRST ", 0);
-                self.between("(", ") ROWS WITH TIES", |own| own.expr(count, Casts::Hidden))?;
+                self.between("(", ") ROWS WITH TIES", |printer| printer.expr(count, Casts::Hidden))?;
             }
             Some(count) if count.as_const() == Some(&Value::Null) => self.clause(" LIMIT ALL", 0),
             count => self.condition(" LIMIT ", 0, count.as_ref())?,

@@ -9,7 +9,7 @@ use pg::{
 
 use super::{
     Deparser, Rows,
-    names::{found, identifier, literal},
+    names::{identifier, literal, require_row},
     printer::malformed,
 };
 use crate::{Place, routine::standard_statements};
@@ -178,7 +178,7 @@ impl Deparser<'_> {
         text.extend(self.function_result(function)?.map(|result| format!(" RETURNS {result}\n")));
         text.extend([
             " LANGUAGE ",
-            &identifier(found(builtin::language(function.language), "language", function.language)?),
+            &identifier(require_row(builtin::language(function.language), "language", function.language)?),
             "\n",
         ]);
         let properties = self.function_properties(function)?;

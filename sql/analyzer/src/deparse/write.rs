@@ -57,7 +57,7 @@ impl<'t> Printer<'t> {
         match modify.kind {
             WriteKind::Insert => self.insert(query, modify)?,
             WriteKind::Update => {
-                self.between(" SET ", "", |own| own.set_list(&modify.assignments))?;
+                self.between(" SET ", "", |printer| printer.set_list(&modify.assignments))?;
                 self.sources(" FROM ", query, others)?;
             }
             WriteKind::Delete => self.sources(" USING ", query, others)?,
@@ -96,12 +96,12 @@ impl<'t> Printer<'t> {
     fn set_list(&mut self, assignments: &'t [Assignment]) -> Result<()> {
         let groups = assignments
             .chunk_by(|one, next| shared_subquery(one).is_some() && shared_subquery(one) == shared_subquery(next));
-        self.separated(groups, ", ", |own, group| {
+        self.separated(groups, ", ", |printer, group| {
             let is_shared = shared_subquery(&group[0]).is_some();
             let value = assigned_value(&group[0]);
-            own.parenthesized_if(is_shared, |own| own.separated(group, ", ", Self::assigned_column))?;
-            own.between(" = ", "", |own| {
-                own.expr(if is_shared { value.strip_implicit() } else { value }, Casts::Hidden)
+            printer.parenthesized_if(is_shared, |printer| printer.separated(group, ", ", Self::assigned_column))?;
+            printer.between(" = ", "", |printer| {
+                printer.expr(if is_shared { value.strip_implicit() } else { value }, Casts::Hidden)
             })
         })
     }
@@ -109,7 +109,7 @@ impl<'t> Printer<'t> {
     /// Writes the column list of an INSERT, and its OVERRIDING clause.
     fn insert_columns(&mut self, assignments: &'t [Assignment], overriding: Overriding) -> Result<()> {
         if !assignments.is_empty() {
-            self.between(" (", ")", |own| own.separated(assignments, ", ", Self::assigned_column))?;
+            self.between(" (", ")", |printer| printer.separated(assignments, ", ", Self::assigned_column))?;
         }
         self.push(overriding_words(overriding));
         Ok(())
@@ -117,8 +117,8 @@ impl<'t> Printer<'t> {
 
     /// Writes the one row that an INSERT adds, from its opening parenthesis on.
     fn insert_row(&mut self, assignments: &'t [Assignment]) -> Result<()> {
-        self.between("(", ")", |own| {
-            own.separated(assignments, ", ", |own, item| own.row_item(assigned_value(item), Casts::Hidden))
+        self.between("(", ")", |printer| {
+            printer.separated(assignments, ", ", |printer, item| printer.row_item(assigned_value(item), Casts::Hidden))
         })
     }
 
@@ -151,14 +151,16 @@ impl<'t> Printer<'t> {
         }
 
         self.push_if(!clause.keys.is_empty(), "(");
-        self.separated(&clause.keys, ", ", |own, key| {
+        self.separated(&clause.keys, ", ", |printer, key| {
             let is_call = matches!(key.expr.kind, ExprKind::Func(_)) && looks_like_call(&key.expr);
-            own.parenthesized_if(!is_call && key.expr.as_var().is_none(), |own| own.expr(&key.expr, Casts::Hidden))?;
+            printer.parenthesized_if(!is_call && key.expr.as_var().is_none(), |printer| {
+                printer.expr(&key.expr, Casts::Hidden)
+            })?;
             if key.collation != 0 {
-                own.out.extend([" COLLATE ", &own.names.collation_name(key.collation)?]);
+                printer.out.extend([" COLLATE ", &printer.names.collation_name(key.collation)?]);
             }
             if key.class != 0 {
-                own.out.extend([" ", &own.names.operator_class_name(key.class)?]);
+                printer.out.extend([" ", &printer.names.operator_class_name(key.class)?]);
             }
             Ok(())
         })?;
@@ -220,7 +222,7 @@ impl<'t> Printer<'t> {
     /// Writes the RETURNING of a rule's action in its stored form, a marked SELECT that follows the action.
     fn returning_as_select(&mut self, query: &'t Query, modify: &Modify) -> Result<()> {
         let items = if modify.kind == WriteKind::Insert { &[FromItem::Relation(0)] } else { &query.from[..] };
-        self.between("; SELECT", "", |own| own.select_list(query))?;
-        self.between("", " WHERE '*returning*' IS NULL", |own| own.sources(" FROM ", query, items))
+        self.between("; SELECT", "", |printer| printer.select_list(query))?;
+        self.between("", " WHERE '*returning*' IS NULL", |printer| printer.sources(" FROM ", query, items))
     }
 }

@@ -21,8 +21,9 @@ fn sql_name(mut rest: &str) -> String {
 
 impl<'t> Printer<'t> {
     fn xml_attributes(&mut self, open: &str, named: &'t [(String, Expr)]) -> Result<()> {
-        self.between(open, ")", |own| {
-            own.separated(named, ", ", |own, (name, value)| own.aliased(value, &sql_name(name), Casts::Shown))
+        self.between(open, ")", |printer| {
+            printer
+                .separated(named, ", ", |printer, (name, value)| printer.aliased(value, &sql_name(name), Casts::Shown))
         })
     }
 
@@ -33,10 +34,10 @@ impl<'t> Printer<'t> {
             XmlOp::Concat => return self.arguments("XMLCONCAT(", &call.args),
             XmlOp::Forest => return self.xml_attributes("XMLFOREST(", &call.named),
             XmlOp::Document => {
-                return self.parenthesized_if(self.names.is_stored(), |own| {
-                    own.between("", " IS DOCUMENT", |own| {
-                        own.parenthesized_if(own.names.is_pretty(), |own| {
-                            own.separated(&call.args, "", |own, arg| own.expr(arg, Casts::Hidden))
+                return self.parenthesized_if(self.names.is_stored(), |printer| {
+                    printer.between("", " IS DOCUMENT", |printer| {
+                        printer.parenthesized_if(printer.names.is_pretty(), |printer| {
+                            printer.separated(&call.args, "", |printer, arg| printer.expr(arg, Casts::Hidden))
                         })
                     })
                 });
@@ -53,10 +54,10 @@ impl<'t> Printer<'t> {
             XmlOp::Parse => {
                 let spaces =
                     if constant(1) == Some(&Value::Bool(true)) { " PRESERVE WHITESPACE" } else { " STRIP WHITESPACE" };
-                self.between(&format!("XMLPARSE({option} "), spaces, |own| own.list(call.args.first()))?;
+                self.between(&format!("XMLPARSE({option} "), spaces, |printer| printer.list(call.args.first()))?;
             }
             XmlOp::Root => {
-                self.between("XMLROOT(", ", VERSION ", |own| own.list(call.args.first()))?;
+                self.between("XMLROOT(", ", VERSION ", |printer| printer.list(call.args.first()))?;
                 match call.args.get(1).filter(|_| constant(1) != Some(&Value::Null)) {
                     Some(version) => self.expr(version, Casts::Hidden)?,
                     None => self.push("NO VALUE"),
@@ -68,7 +69,7 @@ impl<'t> Printer<'t> {
                 }
             }
             XmlOp::Serialize => {
-                self.between(&format!("XMLSERIALIZE({option} "), "", |own| own.list(&call.args))?;
+                self.between(&format!("XMLSERIALIZE({option} "), "", |printer| printer.list(&call.args))?;
                 self.type_name(" AS ", call.target.0, call.target.1)?;
                 self.push(if call.indent { " INDENT" } else { " NO INDENT" });
             }
@@ -81,26 +82,26 @@ impl<'t> Printer<'t> {
         self.push("XMLTABLE(");
         if !table.namespaces.is_empty() {
             self.push("XMLNAMESPACES (");
-            self.separated(&table.namespaces, ", ", |own, (prefix, uri)| match prefix {
-                Some(prefix) => own.aliased(uri, prefix, Casts::Shown),
-                None => own.between("DEFAULT ", "", |own| own.expr(uri, Casts::Shown)),
+            self.separated(&table.namespaces, ", ", |printer, (prefix, uri)| match prefix {
+                Some(prefix) => printer.aliased(uri, prefix, Casts::Shown),
+                None => printer.between("DEFAULT ", "", |printer| printer.expr(uri, Casts::Shown)),
             })?;
             self.push("), ");
         }
 
         self.arguments("(", [&table.row_path])?;
         self.arguments(" PASSING (", [&table.document])?;
-        self.between(" COLUMNS ", ")", |own| {
-            own.separated(&table.columns, ", ", |own, column| {
-                own.name("", &column.name);
+        self.between(" COLUMNS ", ")", |printer| {
+            printer.separated(&table.columns, ", ", |printer, column| {
+                printer.name("", &column.name);
                 if column.is_ordinality {
-                    own.push(" FOR ORDINALITY");
+                    printer.push(" FOR ORDINALITY");
                     return Ok(());
                 }
-                own.type_name(" ", column.ty, column.typmod)?;
-                column.default.iter().try_for_each(|value| own.arguments(" DEFAULT (", [value]))?;
-                column.path.iter().try_for_each(|path| own.arguments(" PATH (", [path]))?;
-                own.push_if(column.not_null, " NOT NULL");
+                printer.type_name(" ", column.ty, column.typmod)?;
+                column.default.iter().try_for_each(|value| printer.arguments(" DEFAULT (", [value]))?;
+                column.path.iter().try_for_each(|path| printer.arguments(" PATH (", [path]))?;
+                printer.push_if(column.not_null, " NOT NULL");
                 Ok(())
             })
         })

@@ -176,9 +176,9 @@ impl Analyzer<'_> {
     fn order_function(&self, member: &FamilyOperator) -> Result<u32> {
         let FamilyOperator { family, left, right, .. } = *member;
         let mut functions = self.catalog.family_functions(family).into_iter();
-        let found = functions.find(|row| (row.left, row.right, row.number) == (left, right, ORDER_FUNCTION));
+        let function = functions.find(|row| (row.left, row.right, row.number) == (left, right, ORDER_FUNCTION));
         let missing = || Error::internal(format!("missing support function 1({left},{right}) in opfamily {family}"));
-        found.map(|row| row.function).ok_or_else(missing)
+        function.map(|row| row.function).ok_or_else(missing)
     }
 
     fn between(&mut self, node: &A_Expr, value: &Node, bounds: &Node) -> Result<Expr> {

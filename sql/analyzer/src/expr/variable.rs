@@ -85,9 +85,11 @@ impl Analyzer<'_> {
 
     fn variable(&self, name: &ColumnRef, is_required: bool) -> Result<Option<Expr>> {
         let Some(variables) = self.source.variables else { return Ok(None) };
-        let Some(found) = variables.named(&names(&name.fields), has_star(name), is_required)? else { return Ok(None) };
-        let found = found.at(position(name.location));
-        if has_star(name) { self.with_fields(found).map(Some) } else { Ok(Some(found)) }
+        let Some(variable) = variables.named(&names(&name.fields), has_star(name), is_required)? else {
+            return Ok(None);
+        };
+        let variable = variable.at(position(name.location));
+        if has_star(name) { self.with_fields(variable).map(Some) } else { Ok(Some(variable)) }
     }
 
     /// Replaces a variable of type `record` with a row of its fields, if they are known.

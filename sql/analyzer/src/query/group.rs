@@ -18,7 +18,7 @@ const MAX_CUBE_ITEMS: usize = 12;
 
 /// The keys of GROUP BY or PARTITION BY, while they are collected.
 struct Keys<'k> {
-    found: Vec<SortGroup>,
+    groups: Vec<SortGroup>,
     targets: &'k mut Vec<Target>,
     /// The keys of ORDER BY. A key that is among them groups by the same operator, so that one sort serves both.
     sort: &'k [SortGroup],
@@ -148,7 +148,7 @@ impl Analyzer<'_> {
         targets: &mut Vec<Target>,
         sort: &[SortGroup],
     ) -> Result<(Vec<SortGroup>, Vec<GroupingSet>)> {
-        let mut keys = Keys { found: Vec::new(), targets, sort, matching: Matching::Outputs(Place::GroupBy) };
+        let mut keys = Keys { groups: Vec::new(), targets, sort, matching: Matching::Outputs(Place::GroupBy) };
         let mut sets = Vec::new();
         let mut has_sets = false;
         for node in flatten(list) {
@@ -166,7 +166,7 @@ impl Analyzer<'_> {
         if sets.is_empty() {
             sets.push(GroupingSet::Empty);
         }
-        Ok((keys.found, if has_sets { sets } else { Vec::new() }))
+        Ok((keys.groups, if has_sets { sets } else { Vec::new() }))
     }
 
     /// Analyses PARTITION BY of a window that is ordered by `sort`.
@@ -177,17 +177,17 @@ impl Analyzer<'_> {
         sort: &[SortGroup],
     ) -> Result<Vec<SortGroup>> {
         let mut keys =
-            Keys { found: Vec::new(), targets, sort, matching: Matching::Expressions(Place::WindowPartition) };
+            Keys { groups: Vec::new(), targets, sort, matching: Matching::Expressions(Place::WindowPartition) };
         flatten(list).into_iter().try_for_each(|node| self.group_key(node, &mut keys, false).map(drop))?;
-        Ok(keys.found)
+        Ok(keys.groups)
     }
 
     fn group_key(&mut self, node: &Node, keys: &mut Keys<'_>, is_in_set: bool) -> Result<usize> {
         let target = self.key_target(node, keys.targets, keys.matching)?;
-        if keys.found.iter().all(|key| key.target != target) {
+        if keys.groups.iter().all(|key| key.target != target) {
             match keys.sort.iter().find(|key| key.target == target) {
-                Some(key) => keys.found.push(SortGroup { nulls_first: key.nulls_first && !is_in_set, ..*key }),
-                None => self.add_equality_key(&mut keys.found, keys.targets, target, start_of(node))?,
+                Some(key) => keys.groups.push(SortGroup { nulls_first: key.nulls_first && !is_in_set, ..*key }),
+                None => self.add_equality_key(&mut keys.groups, keys.targets, target, start_of(node))?,
             }
         }
         Ok(target)

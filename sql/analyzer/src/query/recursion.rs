@@ -35,7 +35,7 @@ struct Reference<'n> {
 /// Collects the unqualified relation names of a query.
 #[derive(Default)]
 struct References<'n> {
-    found: Vec<Reference<'n>>,
+    tables: Vec<Reference<'n>>,
     /// The names that the WITH clauses around the current node define.
     shadowed: Vec<&'n str>,
 }
@@ -46,7 +46,7 @@ impl<'n> References<'n> {
             Node::RangeVar(table) => {
                 let name = table.relname.as_deref().unwrap_or_default();
                 if table.schemaname.is_none() && !self.shadowed.contains(&name) {
-                    self.found.push(Reference { name, at: position(table.location), barrier });
+                    self.tables.push(Reference { name, at: position(table.location), barrier });
                 }
                 return;
             }
@@ -103,7 +103,7 @@ impl<'n> References<'n> {
 
     /// Fails with 42P19 if the names found so far have `name` behind a barrier, or twice.
     fn check(&self, name: &str) -> Result<()> {
-        for (earlier, reference) in self.found.iter().filter(|reference| reference.name == name).enumerate() {
+        for (earlier, reference) in self.tables.iter().filter(|reference| reference.name == name).enumerate() {
             let fault = match reference.barrier {
                 Some(barrier) => format!("within {barrier}"),
                 None if earlier > 0 => "more than once".to_owned(),
@@ -123,7 +123,7 @@ pub(super) fn ordered_items(clause: &WithClause) -> Result<Vec<(&CommonTableExpr
     for item in items_of(clause) {
         let mut references = References::default();
         references.node(required(item.ctequery.as_ref())?, None);
-        items.push((item, Vec::from_iter(references.found.iter().map(|reference| reference.name))));
+        items.push((item, Vec::from_iter(references.tables.iter().map(|reference| reference.name))));
     }
 
     for next in 0..items.len() {

@@ -144,9 +144,10 @@ impl Analyzer<'_> {
 
     /// Looks up a function by its oid. Fails with 42883 if there is none.
     pub fn function_by_oid(&self, oid: u32) -> Result<Arc<Function>> {
-        let found = self.catalog.function(oid);
-        let found = if oid < FIRST_USER_OID { found } else { self.recorded(Lookup::Function(oid), found) };
-        found.ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist")))
+        let function = self.catalog.function(oid);
+        let function = if oid < FIRST_USER_OID { function } else { self.recorded(Lookup::Function(oid), function) };
+        function
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist")))
     }
 
     /// Returns the rules of a relation, ordered by name.

@@ -19,9 +19,9 @@ use crate::{
 
 impl Analyzer<'_> {
     fn operators_in(&self, schema: u32, name: &str) -> Vec<Arc<Operator>> {
-        let found = self.catalog.operators_named(schema, name);
-        self.lookups.borrow_mut().record(Lookup::Operators(schema, name.to_owned()), &found);
-        found
+        let operators = self.catalog.operators_named(schema, name);
+        self.lookups.borrow_mut().record(Lookup::Operators(schema, name.to_owned()), &operators);
+        operators
     }
 
     /// Looks up the operator for exactly these types. `left` is 0 for a prefix operator.

@@ -95,15 +95,15 @@ impl Analyzer<'_> {
 
     /// Like [`Analyzer::sort_operators`], but fails with 42883 without an equality, or with `needs_order` an order.
     pub fn require_sort_operators(&self, ty: u32, needs_order: bool, at: Option<usize>) -> Result<SortOperators> {
-        let found = self.sort_operators(ty);
+        let operators = self.sort_operators(ty);
         let missing = |kind: &str| {
             let message = format!("could not identify an {kind} operator for type {}", self.type_text(ty));
             error_at(SqlState::UNDEFINED_FUNCTION, message, at)
         };
-        if needs_order && found.less == 0 {
+        if needs_order && operators.less == 0 {
             return Err(missing("ordering").with_hint("Use an explicit ordering operator or modify the query."));
         }
-        if found.equal == 0 { Err(missing("equality")) } else { Ok(found) }
+        if operators.equal == 0 { Err(missing("equality")) } else { Ok(operators) }
     }
 
     /// If an operator is `<` or `>` of a B-tree family, returns that family's equality, and whether the order descends.

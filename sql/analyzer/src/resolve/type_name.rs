@@ -56,13 +56,13 @@ impl Analyzer<'_> {
     /// Looks up a type by its dotted name. Unless `may_be_temporary`, the path skips the temporary schema.
     pub fn type_named(&self, names: &[&str], may_be_temporary: bool) -> Result<Option<Arc<Type>>> {
         let (schemas, name) = if may_be_temporary { self.search_schemas(names)? } else { self.routine_schemas(names)? };
-        let found = schemas.iter().find_map(|&schema| match self.catalog.type_named(schema, name) {
+        let ty = schemas.iter().find_map(|&schema| match self.catalog.type_named(schema, name) {
             Some(row) if row.oid < FIRST_USER_OID => Some(row),
-            found => self.recorded(Lookup::TypeNamed(schema, name.to_owned()), found),
+            ty => self.recorded(Lookup::TypeNamed(schema, name.to_owned()), ty),
         });
-        let named = found.as_ref().map(|row| row.oid).or(schemas.first().copied());
+        let named = ty.as_ref().map(|row| row.oid).or(schemas.first().copied());
         named.map_or(Ok(()), |oid| self.check_usage(names.len() > 1 && oid >= FIRST_USER_OID, oid))?;
-        Ok(found)
+        Ok(ty)
     }
 
     fn type_of_name(&mut self, name: &TypeName) -> Result<Option<Arc<Type>>> {
@@ -72,8 +72,8 @@ impl Analyzer<'_> {
         if name.pct_type {
             return self.column_type(name).map(|ty| self.find_type(ty));
         }
-        let found = self.type_named(&names(&name.names), true)?;
-        Ok(if name.arrayBounds.is_empty() { found } else { found.and_then(|row| self.find_type(row.array)) })
+        let ty = self.type_named(&names(&name.names), true)?;
+        Ok(if name.arrayBounds.is_empty() { ty } else { ty.and_then(|row| self.find_type(row.array)) })
     }
 
     /// Resolves `table.column%TYPE`.

@@ -20,8 +20,8 @@ const FIRST_DOMAIN_OID: u32 = 10_000;
 impl Analyzer<'_> {
     /// Looks up a type by its oid.
     pub fn find_type(&self, ty: u32) -> Option<Arc<Type>> {
-        let found = self.catalog.type_of(ty);
-        if ty < FIRST_USER_OID { found } else { self.recorded(Lookup::Type(ty), found) }
+        let row = self.catalog.type_of(ty);
+        if ty < FIRST_USER_OID { row } else { self.recorded(Lookup::Type(ty), row) }
     }
 
     /// Looks up a type by its oid. Fails with 42704 if there is none.

@@ -95,12 +95,12 @@ impl Analyzer<'_> {
     }
 
     /// Returns whether the key of an index has the collation and the operator class that ON CONFLICT asks for.
-    fn has_options(&self, key: &ConflictKey, wanted: &ConflictKey) -> bool {
+    fn has_options(&self, key: &ConflictKey, written: &ConflictKey) -> bool {
         let ordering = |class: u32| {
             let class = self.catalog.operator_class(class).or_else(|| self.default_operator_class(key.expr.ty, BTREE));
             class.map(|class| (class.family, class.input_type))
         };
-        [0, key.collation].contains(&wanted.collation)
-            && (wanted.class == 0 || ordering(wanted.class) == ordering(key.class))
+        [0, key.collation].contains(&written.collation)
+            && (written.class == 0 || ordering(written.class) == ordering(key.class))
     }
 }

@@ -54,8 +54,12 @@ fn join_column(value: &Expr, levels_up: usize, at: Option<usize>) -> Expr {
 }
 
 /// Returns the only candidate. Fails with 42702 if there are two.
-pub(super) fn only_column<T>(mut found: impl Iterator<Item = T>, name: &str, at: Option<usize>) -> Result<Option<T>> {
-    match (found.next(), found.next()) {
+pub(super) fn only_column<T>(
+    mut candidates: impl Iterator<Item = T>,
+    name: &str,
+    at: Option<usize>,
+) -> Result<Option<T>> {
+    match (candidates.next(), candidates.next()) {
         (first, None) => Ok(first),
         _ => Err(error_at(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"), at)),
     }
@@ -121,14 +125,14 @@ impl Analyzer<'_> {
 
     /// Looks up an unqualified column in one level.
     pub(crate) fn level_column(&self, levels_up: usize, name: &str, at: Option<usize>) -> Result<Option<Expr>> {
-        let mut found = None;
+        let mut resolved = None;
         for item in self.outer_level(levels_up).reachable().filter(|item| item.visibility.has_columns()) {
             if let Some(column) = self.item_column(item, levels_up, name, at)? {
-                found = only_column(found.into_iter().chain([column]), name, at)?;
+                resolved = only_column(resolved.into_iter().chain([column]), name, at)?;
                 item.check_reachable(at)?;
             }
         }
-        Ok(found)
+        Ok(resolved)
     }
 
     /// Looks up the item that a name of one to three parts stands for, and returns it with how many queries out it is.

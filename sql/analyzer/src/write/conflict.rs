@@ -84,8 +84,8 @@ impl Analyzer<'_> {
 
     fn btree_class(&self, names: &[&str]) -> Result<u32> {
         let (schemas, name) = self.search_schemas(names)?;
-        let found = schemas.into_iter().find_map(|schema| self.catalog.operator_class_named(BTREE, schema, name));
-        found.map(|class| class.oid).ok_or_else(|| {
+        let class = schemas.into_iter().find_map(|schema| self.catalog.operator_class_named(BTREE, schema, name));
+        class.map(|class| class.oid).ok_or_else(|| {
             let message = format!("operator class \"{}\" does not exist for access method \"btree\"", names.join("."));
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })

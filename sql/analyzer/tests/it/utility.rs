@@ -48,6 +48,7 @@ fn role_statements_are_read() {
     };
     assert!(!format!("{create:?}").contains("pencil"));
     assert_eq!(create, Some(RoleStatement::Create { name: "ann".into(), options }));
+
     let options = RoleOptions {
         replication: Some(false),
         bypass_rls: Some(true),
@@ -56,11 +57,13 @@ fn role_statements_are_read() {
     };
     let alter = parsed("ALTER ROLE CURRENT_USER NOREPLICATION BYPASSRLS PASSWORD NULL");
     assert_eq!(alter, Some(RoleStatement::Alter { role: RoleName::Current, options }));
+
     let rename = RoleStatement::Rename { role: "a".into(), to: "B".into() };
     assert_eq!(parsed("ALTER GROUP a RENAME TO \"B\""), Some(rename));
     let drop = RoleStatement::Drop { roles: vec!["a".into(), "b".into()], if_exists: true };
     assert_eq!(parsed("DROP USER IF EXISTS a, b"), Some(drop));
     assert_eq!(parsed("CREATE USER MAPPING FOR a SERVER s"), None);
+
     let state = |text: &str| RoleStatement::of(&parse(text).unwrap()[0]).unwrap_err().state().as_str().to_owned();
     assert_eq!(state("CREATE ROLE a LOGIN NOLOGIN"), "42601");
     assert_eq!(state("GRANT a TO b WITH LOGIN FALSE"), "42601");
@@ -91,6 +94,7 @@ fn database_statements_are_read() {
         is_template: false,
     };
     assert_eq!(read(create), Some(expected));
+
     let drop = DatabaseStatement::Drop { name: "d".into(), if_exists: true, force: true };
     assert_eq!(read("drop database if exists d with (force)"), Some(drop));
     let rename = DatabaseStatement::Rename { name: "a".into(), to: "b".into() };

@@ -212,7 +212,7 @@ pub(super) fn target(definer: &mut Definer<'_>, name: &[&str], missing_ok: bool)
             definer.notice(skipping(format!("statistics object \"{}\" does not exist", name.join("."))));
             Ok(None)
         }
-        found => Ok(object_of(found?.oid)),
+        statistics => Ok(object_of(statistics?.oid)),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     define::{
         definer::Definer,
         options::{not_yet, wrong_type},
-        writer::{Writer, found},
+        writer::{Writer, require_row},
     },
     deparse::identifier,
     syntax::{names, nodes, required},
@@ -24,7 +24,7 @@ const MAX_ATTRIBUTES: i16 = 1600;
 fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: i16) -> Result<Attribute> {
     let type_name = required(column.typeName.as_deref())?;
     let (ty, typmod) = definer.analyzer.type_name(type_name).map_err(|error| error.with_position(None))?;
-    let row = found(definer.catalog().type_of(ty))?;
+    let row = require_row(definer.catalog().type_of(ty))?;
     let invalid = |message: String| Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
 
     let mut collation = row.collation;
@@ -34,7 +34,9 @@ fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: 
             let message = format!("collations are not supported by type {}", definer.analyzer.type_text(ty));
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
-        if collation != collation::DEFAULT && found(definer.catalog().collation(collation))?.rules.collator.is_some() {
+        if collation != collation::DEFAULT
+            && require_row(definer.catalog().collation(collation))?.rules.collator.is_some()
+        {
             return Err(not_yet("a collation with a locale on an attribute of a type"));
         }
     }
@@ -111,7 +113,7 @@ fn contains(catalog: &dyn Catalog, ty: u32, target: u32) -> bool {
     ty == target || parts.any(|part| contains(catalog, part, target))
 }
 
-fn taken(relation: &Relation, name: &str) -> Error {
+fn duplicate_column(relation: &Relation, name: &str) -> Error {
     Error::new(
         SqlState::DUPLICATE_COLUMN,
         format!("column \"{name}\" of relation \"{}\" already exists", relation.name),
@@ -123,7 +125,7 @@ fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTabl
     let name = command.name.as_deref().or(column.and_then(|column| column.colname.as_deref())).unwrap_or_default();
     let at = relation.columns.iter().position(|other| other.name == name);
     let number = match (command.subtype, at) {
-        (AlterTableType::AT_AddColumn, Some(_)) => return Err(taken(relation, name)),
+        (AlterTableType::AT_AddColumn, Some(_)) => return Err(duplicate_column(relation, name)),
         (AlterTableType::AT_AddColumn, None) => relation.last_attribute + 1,
         (AlterTableType::AT_DropColumn | AlterTableType::AT_AlterColumnType, None) => {
             let message = format!("column \"{name}\" of relation \"{}\" does not exist", relation.name);
@@ -155,7 +157,7 @@ fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTabl
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterTableStmt) -> Result<()> {
-    let relation = found(definition.all_mut::<Relation>().next())?;
+    let relation = require_row(definition.all_mut::<Relation>().next())?;
     let mut commands = Vec::from_iter(
         nodes(&alter.cmds)
             .filter_map(|node| if let Node::AlterTableCmd(command) = node { Some(command) } else { None }),
@@ -174,13 +176,13 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
 }
 
 pub(super) fn rename_attribute(definition: &mut Definition, rename: &RenameStmt) -> Result<()> {
-    let relation = found(definition.all_mut::<Relation>().next())?;
+    let relation = require_row(definition.all_mut::<Relation>().next())?;
     let old = rename.subname.as_deref().unwrap_or_default();
     let new = rename.newname.as_deref().unwrap_or_default();
     let at = relation.columns.iter().position(|column| column.name == old);
     let at = at.ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{old}\" does not exist")))?;
     if relation.column_named(new).is_some() {
-        return Err(taken(relation, new));
+        return Err(duplicate_column(relation, new));
     }
     relation.columns[at].name = new.to_owned();
     Ok(())

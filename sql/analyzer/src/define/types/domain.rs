@@ -19,7 +19,7 @@ use crate::{
     define::{
         definer::{Definer, is_null},
         options::{duplicate, undefined, written_type, wrong_type},
-        writer::{self, Writer, found},
+        writer::{self, Writer, require_row},
     },
     deparse::{Deparser, Rows, identifier},
     resolve::Coercion,
@@ -150,7 +150,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
     let (namespace, name) = super::creation_name(definer, &names(&create.domainname))?;
     let type_name = required(create.typeName.as_deref())?;
     let (base, typmod) = definer.analyzer.type_name(type_name)?;
-    let base_row = found(definer.catalog().type_of(base))?;
+    let base_row = require_row(definer.catalog().type_of(base))?;
     let mismatch = |message: String| Err(error_at(SqlState::DATATYPE_MISMATCH, message, position(type_name.location)));
     if base_row.kind_code() == b'p' {
         return mismatch(format!("\"{}\" is not a valid base type for a domain", written_type(type_name)));

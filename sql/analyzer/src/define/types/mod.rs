@@ -25,7 +25,7 @@ use pg::{
 use super::{
     definer::Definer,
     options::{duplicate, not_yet},
-    writer::{Writer, found},
+    writer::{Writer, require_row},
 };
 use crate::syntax::names;
 
@@ -104,7 +104,7 @@ fn relocate(definer: &Definer<'_>, definition: &mut Definition, node: &Node) -> 
 }
 
 fn set_name(definition: &mut Definition, oid: u32, namespace: u32, name: &str) -> Result<()> {
-    let row = found(definition.get_mut::<Type>(oid))?;
+    let row = require_row(definition.get_mut::<Type>(oid))?;
     row.namespace = namespace;
     row.name = name.to_owned();
     let array = row.array_type();
@@ -131,7 +131,7 @@ fn set_name(definition: &mut Definition, oid: u32, namespace: u32, name: &str) -
 
 /// Returns the COLLATE clause for a value of the type `ty`, which is empty if the collation is that of the type.
 fn collate_clause(writer: &mut Writer<'_>, dependent: Address, ty: u32, collation: u32) -> Result<String> {
-    if collation == 0 || collation == found(writer.new.type_of(ty))?.collation {
+    if collation == 0 || collation == require_row(writer.new.type_of(ty))?.collation {
         return Ok(String::new());
     }
     writer.uses(dependent, PG_COLLATION, [collation]);
@@ -139,7 +139,7 @@ fn collate_clause(writer: &mut Writer<'_>, dependent: Address, ty: u32, collatio
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
-    let row = found(definition.all::<Type>().find(|row| !row.is_array()))?;
+    let row = require_row(definition.all::<Type>().find(|row| !row.is_array()))?;
     let name = writer.identify(ObjectKind::Type, row.namespace, &row.name)?;
     for row in definition.all::<Type>() {
         let address = Address::new(PG_TYPE, row.oid);
@@ -155,7 +155,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         TypeKind::Domain(domain) => domain::write(writer, &name, row, domain)?,
         TypeKind::Range(range) => range::write(writer, definition, row, range)?,
         TypeKind::Composite(relation) => {
-            composite::write(writer, &name, found(definition.get::<Relation>(*relation))?)?
+            composite::write(writer, &name, require_row(definition.get::<Relation>(*relation))?)?
         }
         _ => writer.push(format!("CREATE TYPE {name}")),
     }

@@ -17,7 +17,7 @@ use crate::{
         function::INTERNAL,
         operator_class,
         options::{self, invalid_object, not_yet, syntax, undefined, wrong_type},
-        writer::{Writer, found},
+        writer::{Writer, require_row},
     },
     deparse::identifier,
     syntax::names,
@@ -72,7 +72,7 @@ fn read(definer: &mut Definer<'_>, list: &List) -> Result<Range> {
 
     let subtype = options::last(list, &["subtype"]).ok_or_else(|| syntax("type attribute \"subtype\" is required"))?;
     let subtype = definer.type_oid(&options::type_name(subtype)?)?;
-    let row = found(definer.catalog().type_of(subtype))?;
+    let row = require_row(definer.catalog().type_of(subtype))?;
     if row.kind_code() == b'p' {
         return Err(mismatch(format!("range subtype cannot be {}", definer.analyzer.type_text(subtype))));
     }
@@ -99,7 +99,7 @@ fn check_supported(definer: &Definer<'_>, range: &Range) -> Result<()> {
     let has_locale = |oid: u32| catalog.collation(oid).is_some_and(|row| row.rules.collator.is_some());
     let mut parts = vec![(range.subtype, range.collation)];
     while let Some((ty, collation)) = parts.pop() {
-        let row = found(catalog.type_of(catalog.base_type(ty, -1).0))?;
+        let row = require_row(catalog.type_of(catalog.base_type(ty, -1).0))?;
         if row.is_array() {
             parts.push((row.element, collation));
         } else if row.kind_code() == b'b' && object_of(row.oid).is_some() {
@@ -169,7 +169,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
         check_supported(definer, &range)?;
     }
 
-    let is_wide = found(definer.catalog().type_of(range.subtype))?.layout.align == b'd';
+    let is_wide = require_row(definer.catalog().type_of(range.subtype))?.layout.align == b'd';
     let layout = TypeLayout { align: if is_wide { b'd' } else { b'i' }, ..TypeLayout::default() };
     let oid = first + 3;
     let multirange = range.multirange;
@@ -228,7 +228,7 @@ pub(super) fn stored_target(definition: &Definition, node: &Node) -> Result<u32>
     };
     let name = if let Some(Node::List(parts)) = name { names(parts).pop() } else { None };
     let mut types = definition.all::<Type>();
-    Ok(found(types.find(|row| Some(&*row.name) == name).or(definition.first()))?.oid)
+    Ok(require_row(types.find(|row| Some(&*row.name) == name).or(definition.first()))?.oid)
 }
 
 /// Moves a loaded range type to the schema of its descriptor.
@@ -239,7 +239,7 @@ pub(crate) fn settle(definer: &Definer<'_>, definition: &mut Definition) -> Resu
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type, range: &Range) -> Result<()> {
     let address = Address::new(PG_TYPE, row.oid);
-    let multirange = found(definition.get::<Type>(range.multirange))?;
+    let multirange = require_row(definition.get::<Type>(range.multirange))?;
     for (class, oid) in [
         (PG_TYPE, range.subtype),
         (PG_OPCLASS, range.class),
@@ -266,11 +266,11 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type
     }
 
     let mut clauses = vec![format!("subtype = {}", writer.type_name(range.subtype)?)];
-    let class = found(writer.new.operator_class(range.class))?;
+    let class = require_row(writer.new.operator_class(range.class))?;
     if !class.is_default {
         clauses.push(format!("subtype_opclass = pg_catalog.{}", identifier(&class.name)));
     }
-    if range.collation != found(writer.new.type_of(range.subtype))?.collation {
+    if range.collation != require_row(writer.new.type_of(range.subtype))?.collation {
         clauses.push(format!("collation = {}", writer.deparser().collation_name(range.collation)?));
     }
     if range.difference != 0 {
