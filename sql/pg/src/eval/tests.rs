@@ -62,6 +62,7 @@ fn fast_paths_give_the_values_and_errors_of_the_kernels() {
             if function.fast_path.is_none() || crate::overrides::is_replaced(operator.code) {
                 continue;
             }
+
             let kernel = crate::compat::kernels::for_function(operator.code).unwrap();
             let call =
                 Call { session: runtime, args: &[type_oid; 2], ret: operator.result, variadic: false, want: None };
