@@ -198,8 +198,8 @@ impl RecordPopulator<'_> {
         }
     }
 
-    /// Converts a JSON value to the type of the column `field`. `member` is the node of the JSON member whose key is the
-    /// column's name, or `None` if there is no such member.
+    /// Converts a JSON value to the type of the column `field`. `member` is the node of the JSON member whose key is
+    /// the column's name, or `None` if there is no such member.
     fn populate_field(&self, member: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
         let ResultColumn { name, oid: field_type, type_mod } = field;
         let row = catalog::type_of(*field_type);

@@ -123,8 +123,8 @@ fn translate_letter<'t>(text: &'t [u8], translation: &mut String) -> Option<&'t 
     write!(translation, "\\x{letter:02x}").ok().map(|()| rest)
 }
 
-/// Translates a bracket expression such as `[a-z]` into `translation`. `text` starts after the `[`, and the text after the
-/// `]` is returned. Returns `None` for unsupported syntax, such as a hyphen that is neither in a range nor last.
+/// Translates a bracket expression such as `[a-z]` into `translation`. `text` starts after the `[`, and the text after
+/// the `]` is returned. Returns `None` for unsupported syntax, such as a hyphen that is neither in a range nor last.
 fn translate_bracket<'t>(text: &'t [u8], translation: &mut String) -> Option<&'t [u8]> {
     let mut rest = text.strip_prefix(b"^").unwrap_or(text);
     *translation += if rest.len() < text.len() { "[^" } else { "[" };
