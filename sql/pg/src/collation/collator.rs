@@ -58,7 +58,8 @@ impl Collator {
     /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
     /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
     pub fn new(definition: &CollationDefinition) -> Result<Self> {
-        let has_definition = |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(registered_definition, _) if registered_definition == definition);
+        let has_definition =
+            |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(other, _) if other == definition);
         match Self::find(has_definition) {
             Some(collator) => Ok(collator),
             None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
