@@ -84,6 +84,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
             format!("client.{name}"),
         ),
     };
+
     ensure!((1..64).contains(&name.len()) && !name.contains('/'), "a name has 1 to 63 bytes and no slash");
     for host in hosts {
         ensure!(
@@ -91,17 +92,20 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
             "{host:?} is neither a host name nor an IP address"
         );
     }
+
     let read = |path: &Path| {
         fs::read_to_string(path)
             .with_context(|| format!("{} cannot be read (flaredb cert create-ca writes it)", path.display()))
     };
     let authority = CertificateAndKey { certificate: read(&ca.certificate)?, key: read(&ca.key)? };
+
     let files = TlsFiles::in_dir(&options.certs_dir, &stem);
     ensure!(
         options.overwrite || !files.certificate.exists(),
         "{} exists already; --overwrite replaces it",
         files.certificate.display()
     );
+
     let issued = authority.issue(role, name, hosts, options.valid_for.unwrap_or(LEAF_VALIDITY))?;
     if let Some(roots) = &files.ca {
         if !roots.exists() {
@@ -114,6 +118,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
             ca.certificate.display()
         );
     }
+
     write_pair(&files, &issued)
 }
 

@@ -59,12 +59,14 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
     let remote = &options.remote;
     let DebugCommand::Bundle { out } = &options.verb;
     ensure!(!out.exists(), "{} exists already", out.display());
+
     let channels = remote.channels()?;
     let connect = |address: &str| {
         anyhow::Ok(
             AdminClient::new(channels.open(address, Some(CALL_TIMEOUT))?).max_decoding_message_size(MESSAGE_BYTES_MAX),
         )
     };
+
     let mut bundle = Bundle::default();
     let nodes = match bundle.add_cluster(&mut connect(&remote.endpoint)?).await {
         Ok(nodes) => nodes,
@@ -73,10 +75,12 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
             vec![("endpoint".to_owned(), remote.endpoint.clone())]
         }
     };
+
     let diagnose = async |address: &str| {
         anyhow::Ok(connect(address)?.diagnose(DiagnoseRequest {}).await.map_err(describe_status)?)
     };
-    for ((name, address), answer) in nodes.iter().zip(join_all(nodes.iter().map(|(_, at)| diagnose(at))).await) {
+    let answers = join_all(nodes.iter().map(|(_, address)| diagnose(address))).await;
+    for ((name, address), answer) in nodes.iter().zip(answers) {
         match answer {
             Ok(answer) => {
                 let files = answer.into_inner().files.into_iter();
@@ -85,8 +89,10 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
             Err(error) => bundle.errors.push(format!("{name} ({address}): {error:#}")),
         }
     }
+
     let errors: String = bundle.errors.iter().map(|error| format!("missing: {error}\n")).collect();
     ensure!(!bundle.files.is_empty(), "nothing could be collected\n{}", errors.trim_end());
+
     bundle.files.insert("errors.txt".to_owned(), errors.clone());
     bundle.write(File::create_new(out)?).with_context(|| format!("{} cannot be written", out.display()))?;
     Ok(format!("{errors}{} files written to {}\n", bundle.files.len(), out.display()))
@@ -100,6 +106,7 @@ impl Bundle {
         let regions = ctl::region::scan(client, KeyRange::default()).await?;
         let request = OperatorsRequest { finished: true, ..OperatorsRequest::default() };
         let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
+
         let files = [
             ("status", ctl::cluster::status_table(&status).render_one(Output::Json)),
             ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
@@ -107,6 +114,7 @@ impl Bundle {
             ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator_json)))),
         ];
         self.files.extend(files.map(|(name, text)| (format!("cluster/{name}.json"), text)));
+
         let stores = status.stores.into_iter().filter_map(|status| status.store);
         let members = stores.filter(|store| store.state() != StoreState::Removed);
         Ok(members.map(|store| (format!("store-{}", store.id), store.address)).collect())
@@ -134,6 +142,7 @@ pub fn region(status: &RegionStatus) -> Value {
         let progress = status.progress.iter().find(|progress| progress.peer_id == peer.id);
         json!({"id": peer.id, "store": peer.store_id, "role": peer.role().as_str_name(), "matched": progress.map(|p| p.matched)})
     };
+
     json!({
         "id": region.id,
         "start_prefix": hex::encode(&start[..start.len().min(PREFIX_LEN)]),

@@ -65,11 +65,13 @@ impl EndpointOptions {
     /// Probes the endpoint and returns a hint if `error` was caused by a wrong port or by TLS on one side only.
     pub async fn mistake(&self, error: &anyhow::Error) -> Option<&'static str> {
         error.downcast_ref::<NoResponseError>()?;
+
         let probe = async {
             let mut stream = TcpStream::connect(&self.endpoint).await?;
             stream.write_all(&PROBE).await?;
             stream.read_u8().await
         };
+
         match (tokio::time::timeout(PROBE_PATIENCE, probe).await.ok()?.ok()?, &self.certs_dir) {
             (b'S' | b'N', _) => Some("this is a SQL port; --endpoint takes the address of the node's --listen"),
             (b'H', _) => Some("this is an HTTP port; --endpoint takes the address of the node's --listen"),

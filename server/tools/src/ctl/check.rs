@@ -26,16 +26,19 @@ pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output
     // The call has no time limit, because it reads whole tables.
     let channel = remote.channels()?.open(&remote.endpoint, None)?;
     let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
     let database = options.database.clone().unwrap_or_default();
     let table = options.table.clone().unwrap_or_default();
     let progress = crate::progress::spinner("checking tables");
     let response =
         client.check_tables(CheckTablesRequest { database, table }).await.map_err(describe_status)?.into_inner();
     drop(progress);
+
     let mut rows = Table::new(&["database", "table", "kind", "object", "detail"]);
     for TableFault { database, table, kind, object, detail } in &response.faults {
         rows.row([database, table, kind, object, detail].map(|text| json!(text)).to_vec());
     }
+
     let summary = format!("tables checked: {}, faults: {}", response.tables, response.faults.len());
     if !response.faults.is_empty() {
         print!("{}", rows.render(output));

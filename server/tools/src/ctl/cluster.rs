@@ -86,7 +86,7 @@ async fn fetch_status(client: &mut Client) -> anyhow::Result<ClusterStatusRespon
     Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner())
 }
 
-pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
+pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
     let mut table = Table::new(&[
         "cluster_id",
         "ready",
@@ -124,17 +124,18 @@ async fn wait_ready(
 ) -> anyhow::Result<String> {
     let started = SystemClock.now();
     let progress = crate::progress::spinner("waiting for the cluster");
+
     let mut reason;
     loop {
         reason = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
-            Ok(s) if s.ready && s.serves_sql => {
+            Ok(cluster) if cluster.ready && cluster.serves_sql => {
                 let mut table = Table::new(&["ready", "regions", "stores"]);
-                table.row(vec![json!(true), json!(s.regions), json!(s.stores.len())]);
+                table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len())]);
                 return Ok(table.render_one(output));
             }
-            Ok(s) if s.ready => "this node does not serve SQL yet".to_owned(),
-            Ok(s) if s.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
-            Ok(s) => format!("{} of {} regions have no leader", s.regions_without_leader, s.regions),
+            Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
+            Ok(cluster) if cluster.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
+            Ok(cluster) => format!("{} of {} regions have no leader", cluster.regions_without_leader, cluster.regions),
             Err(status) if status.code() == tonic::Code::PermissionDenied || is_tls_fault(&status) => {
                 return Err(describe_status(status));
             }
@@ -143,6 +144,7 @@ async fn wait_ready(
                 error => format!("{error:#}"),
             },
         };
+
         if SystemClock.now().since(started) >= patience {
             bail!("not ready after {} s: {reason}", patience.as_secs_f64());
         }

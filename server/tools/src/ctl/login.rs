@@ -33,6 +33,7 @@ pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output
             "the default login rules hold".to_owned()
         }
     };
+
     let mut table = Table::new(&["outcome"]);
     table.row(vec![json!(outcome)]);
     Ok(table.render_one(output))

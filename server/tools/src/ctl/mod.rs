@@ -104,6 +104,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     let channel = remote.channels()?.open(&remote.endpoint, Some(CALL_TIMEOUT));
     let channel = channel.with_context(|| format!("--endpoint {:?} is not HOST:PORT", remote.endpoint))?;
     let mut client = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
     let output = options.output;
     let result = match &options.verb {
         CtlCommand::Cluster(verb) => cluster::run(&mut client, remote, verb, output).await,
@@ -117,6 +118,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         // Unsafe recovery works offline and calls no node.
         CtlCommand::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),
     };
+
     match result {
         Ok(answer) => Ok(answer),
         Err(error) => Err(remote.explain(error).await),
@@ -154,7 +156,7 @@ async fn wait_for_operator(
         // A call can fail while PD's leadership moves; the next call reaches the new leader.
         let operator = client.list_operators(request).await.map(|r| r.into_inner().operators.into_iter().next());
         let state = |s: &OperatorStatus| OperatorState::try_from(s.state).unwrap_or(OperatorState::Running);
-        let trouble = match operator {
+        let status_text = match operator {
             Ok(Some(status)) if state(&status) == OperatorState::Done => return Ok(Some(status)),
             Ok(Some(status)) if state(&status) != OperatorState::Running => {
                 let ended = state(&status).as_str_name().trim_start_matches("OPERATOR_STATE_").to_lowercase();
@@ -170,10 +172,12 @@ async fn wait_for_operator(
             Ok(None) => return Ok(None),
             Err(status) => describe_status(status).to_string(),
         };
+
         if SystemClock.now().since(started) >= patience.timeout {
-            anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout.as_secs_f64());
+            anyhow::bail!("operator {id} still runs after {} s: {status_text}", patience.timeout.as_secs_f64());
         }
-        progress.set_message(trouble);
+
+        progress.set_message(status_text);
         SystemClock.sleep(pause).await;
         pause = LOOK_AGAIN_AFTER.min(pause * 2);
     }

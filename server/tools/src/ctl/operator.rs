@@ -51,12 +51,12 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
     match verb {
         OperatorCommand::List { all, region } => {
             let request = OperatorsRequest { id: 0, finished: *all, region_id: region.unwrap_or(0) };
-            let found = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
-            Ok(operators_table(&found).render(output))
+            let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
+            Ok(operators_table(&operators).render(output))
         }
         OperatorCommand::Show { id } => {
-            let found = find(client, *id).await?;
-            Ok(operators_table(&[found]).render_one(output))
+            let operator = find(client, *id).await?;
+            Ok(operators_table(&[operator]).render_one(output))
         }
         OperatorCommand::Cancel { id } => {
             let request = CancelOperatorRequest { id: *id };
@@ -113,7 +113,10 @@ pub(super) async fn run_scheduler(
     };
     let list =
         client.schedulers(SchedulersRequest { name, enabled }).await.map_err(describe_status)?.into_inner().schedulers;
+
     let mut table = Table::new(&["name", "enabled", "does"]);
-    list.into_iter().for_each(|s| table.row(vec![json!(s.name), json!(s.enabled), json!(s.does)]));
+    for scheduler in list {
+        table.row(vec![json!(scheduler.name), json!(scheduler.enabled), json!(scheduler.does)]);
+    }
     Ok(table.render(output))
 }

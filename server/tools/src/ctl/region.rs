@@ -129,8 +129,8 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
     let (region, kind, change) = match verb {
         RegionCommand::List(filter) => return list(client, filter, output).await,
         RegionCommand::Show { id, key } => {
-            let found = find(client, id.unwrap_or(0), key.as_deref()).await?;
-            return show(&found, output);
+            let response = find(client, id.unwrap_or(0), key.as_deref()).await?;
+            return show(&response, output);
         }
         RegionCommand::Verify { id, patience, .. } => return verify::run(client, *id, *patience, output).await,
         RegionCommand::Split { id, key, at_half, change } => {
@@ -151,11 +151,13 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
             (Some(*id), Kind::TransferLeader(request), change)
         }
     };
+
     let epoch = change.epoch.as_deref().map(parse_epoch).transpose()?;
     if change.patience.no_wait {
         let planned = client.plan(PlanRequest { kind: Some(kind), epoch }).await.map_err(describe_status)?.into_inner();
         return operator::show_operators(client, &planned.operator_ids, output).await;
     }
+
     let done = request_and_wait(client, kind, epoch, change.patience).await?;
     match region {
         Some(id) => show(&find(client, id, None).await?, output),
@@ -173,11 +175,12 @@ async fn request_and_wait(
 ) -> anyhow::Result<Vec<OperatorStatus>> {
     // Two kinds of request are unsafe to repeat. A split without a key would halve the region a second time, and a
     // merge may already have removed its source region.
-    let once = match &kind {
+    let is_unsafe_to_repeat = match &kind {
         Kind::Split(split) => split.keys.is_empty(),
         Kind::Merge(_) => true,
         Kind::Move(_) | Kind::TransferLeader(_) => false,
     };
+
     let started = SystemClock.now();
     loop {
         let request = PlanRequest { kind: Some(kind.clone()), epoch };
@@ -185,7 +188,8 @@ async fn request_and_wait(
         if let Some(done) = wait_for_operators(client, &planned.operator_ids, patience).await? {
             return Ok(done);
         }
-        if once || SystemClock.now().since(started) >= patience.timeout {
+
+        if is_unsafe_to_repeat || SystemClock.now().since(started) >= patience.timeout {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
         // Retry without the expected epoch, because steps of the first attempt may already have changed the region's
@@ -205,12 +209,14 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
             }
         };
     }
+
     let mut regions = match &filter.key {
         Some(key) => vec![find(client, 0, Some(key)).await?.region.unwrap_or_default()],
         None => scan(client, range).await?,
     };
-    let on = |r: &RegionStatus, store| r.region.iter().flat_map(|r| &r.peers).any(|p| p.store_id == store);
+    let has_peer_on = |r: &RegionStatus, store| r.region.iter().flat_map(|r| &r.peers).any(|p| p.store_id == store);
     regions.retain(|r| filter.store.is_none_or(|store| on(r, store)));
+
     if filter.hot {
         regions.sort_by_key(|r| std::cmp::Reverse(requests_per_second(r)));
     }
@@ -218,6 +224,7 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
         regions.sort_by_key(|r| std::cmp::Reverse(r.approximate_bytes));
     }
     regions.truncate(filter.limit.unwrap_or(usize::MAX));
+
     let mut table = regions_table();
     for page in regions.chunks(DESCRIBE_REGIONS_MAX) {
         let bounds = if output == Output::Table { readable_bounds(client, page).await } else { Vec::new() };
@@ -242,6 +249,7 @@ async fn readable_bounds(client: &mut Client, regions: &[RegionStatus]) -> Vec<S
         let range = status.region.as_ref().and_then(|region| region.range.clone()).unwrap_or_default();
         keys.extend([range.start_key, range.end_key]);
     }
+
     let Ok(response) = client.describe_keys(DescribeKeysRequest { keys }).await else { return Vec::new() };
     let printable = |(text, unbounded): (String, &str)| {
         if text.is_empty() {
@@ -262,6 +270,7 @@ pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Re
         let full = page.len() == REGIONS_PAGE as usize;
         let end = page.last().and_then(end_key);
         regions.extend(page);
+
         match end {
             Some(end) if full && !end.is_empty() => range.start_key = end,
             _ => return Ok(regions),
@@ -333,8 +342,8 @@ fn region_row(status: &RegionStatus) -> Vec<Value> {
     ]
 }
 
-fn show(found: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
-    let status = found.region.as_ref().context("no such region")?;
+fn show(response: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
+    let status = response.region.as_ref().context("no such region")?;
     let mut table = Table::new(&[
         "id",
         "start",
@@ -356,6 +365,7 @@ fn show(found: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
         "down",
         "operator",
     ]);
+
     let load = status.load.unwrap_or_default();
     let mut row = region_row(status);
     row.pop();
@@ -364,6 +374,7 @@ fn show(found: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
         format!("{}: {} entries{snapshot}", p.peer_id, status.committed_index - p.matched)
     });
     let down = status.progress.iter().filter(|p| !p.active).map(|p| p.peer_id);
+
     row.extend([
         json!(status.approximate_keys),
         json!(load.reads_per_s),
@@ -373,8 +384,9 @@ fn show(found: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
         json!(status.affinity.as_ref().map(|affinity| affinity.gateway_store).filter(|store| *store != 0)),
         json!(behind.collect::<Vec<_>>()),
         json!(down.collect::<Vec<_>>()),
-        found.operator.as_ref().map_or(Value::Null, |op| json!(format!("{} {}: {}", op.id, op.rule, op.reason))),
+        response.operator.as_ref().map_or(Value::Null, |op| json!(format!("{} {}: {}", op.id, op.rule, op.reason))),
     ]);
+
     table.row(row);
     Ok(table.render_one(output))
 }

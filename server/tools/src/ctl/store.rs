@@ -51,10 +51,11 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
             return Ok(table.render(output));
         }
         StoreCommand::Show { id } => {
-            let mut all = client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
-            all.retain(|s| s.store.as_ref().is_some_and(|s| s.id == *id));
-            ensure!(!all.is_empty(), "no store {id}");
-            return Ok(stores_table(&all).render_one(output));
+            let mut stores =
+                client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
+            stores.retain(|s| s.store.as_ref().is_some_and(|s| s.id == *id));
+            ensure!(!stores.is_empty(), "no store {id}");
+            return Ok(stores_table(&stores).render_one(output));
         }
         StoreCommand::Up { id } => change_store(client, *id, StoreChange::Up).await?,
         StoreCommand::Drain { id, patience } => drain(client, *id, *patience).await?,
@@ -69,6 +70,7 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
             }
         }
     };
+
     let stores: Vec<_> = changed.store.into_iter().collect();
     ensure!(!stores.is_empty(), "PD's answer names no store");
     Ok(stores_table(&stores).render_one(output))
@@ -89,23 +91,26 @@ async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::R
     let started = SystemClock.now();
     // An error of this first call is final, because it may be PD's refusal of the drain. Errors of later calls are
     // retried, because a change of the PD leader can cause them.
-    let mut now = Ok(change_store(client, id, StoreChange::Drain).await?);
+    let mut response = Ok(change_store(client, id, StoreChange::Drain).await?);
+
     let progress = crate::progress::spinner(&format!("draining store {id}"));
     loop {
-        let left = match now {
-            Ok(now) => match (now.replicas, now.store.as_ref().map_or(0, |s| s.leaders)) {
-                (0, 0) => return Ok(now),
-                _ if patience.no_wait => return Ok(now),
+        let left = match response {
+            Ok(response) => match (response.replicas, response.store.as_ref().map_or(0, |s| s.leaders)) {
+                (0, 0) => return Ok(response),
+                _ if patience.no_wait => return Ok(response),
                 (replicas, leaders) => format!("{replicas} replicas and {leaders} leaderships are left"),
             },
             Err(error) => format!("{error:#}"),
         };
+
         if SystemClock.now().since(started) >= patience.timeout {
             bail!("store {id} is not empty after {} s: {left}", patience.timeout.as_secs_f64());
         }
+
         progress.set_message(left);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
-        now = change_store(client, id, StoreChange::None).await;
+        response = change_store(client, id, StoreChange::None).await;
     }
 }
 

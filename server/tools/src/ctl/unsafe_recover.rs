@@ -112,6 +112,7 @@ fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
 fn write_survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {
     let survey = open(data_dir)?.store.survey()?;
     write(out, SURVEY_HEAD, &survey)?;
+
     let mut table = Table::new(&["store", "cluster", "replicas", "known_stores", "file"]);
     table.row(vec![
         json!(survey.store_id),
@@ -139,15 +140,18 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     let opened = open(data_dir)?;
     let store = opened.store.survey()?.store_id;
     let here = |rescue: &Rescue| rescue.store_id == store;
+
     if opened.store.is_done(&plan)? {
         eprintln!("plan {:x} was carried out on store {store} already", plan.plan_id);
         return Ok(render_plan(&plan, here, output));
     }
+
     print_warnings(&plan);
     if !yes {
         eprintln!("Nothing was changed on store {store}. With --yes these regions go on with its replicas alone:");
         return Ok(render_plan(&plan, here, output));
     }
+
     let wall_ms = SystemClock.wall_ms();
     // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
     opened.data_dir.reset_sync_ledger()?;
@@ -155,6 +159,7 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
     append_recovery_note(data_dir, &plan, &regions, wall_ms)?;
     eprintln!("Done on store {store}. Carry the plan out on every other surviving store, then start them all.");
+
     let mut table = Table::new(&["region", "start", "end", "epoch", "peers"]);
     for region in &regions {
         let mut row = id_and_key_range(region);
@@ -263,10 +268,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x");
         let survey = RecoverySurvey { store_id: 3, ..RecoverySurvey::default() };
+
         write(&path, SURVEY_HEAD, &survey).unwrap();
         assert_eq!(read::<RecoverySurvey>(&path, SURVEY_HEAD).unwrap(), survey);
+
         let refused = format!("{:#}", read::<RecoveryPlan>(&path, PLAN_HEAD).unwrap_err());
         assert!(refused.contains("is no flaredb recovery plan"), "{refused}");
+
         fs::write(&path, [SURVEY_HEAD, &[0xff; 9]].concat()).unwrap();
         assert!(format!("{:#}", read::<RecoverySurvey>(&path, SURVEY_HEAD).unwrap_err()).contains("damaged"));
     }

@@ -29,18 +29,20 @@ pub(super) async fn run(
             region::scan(client, KeyRange::default()).await?.into_iter().filter_map(|r| Some(r.region?.id)).collect()
         }
     };
+
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
-    let mut bad = 0;
+    let mut unequal_regions = 0;
     for id in crate::progress::bar("comparing replicas", ids.len(), "regions").wrap_iter(ids.iter()) {
         let answer = await_verification(client, *id, patience).await?;
-        bad += usize::from(answer.outcome() != VerifyOutcome::Equal);
+        unequal_regions += usize::from(answer.outcome() != VerifyOutcome::Equal);
         table.row(result_row(*id, &answer));
     }
+
     let text = table.render(output);
     // Print the report first, then fail so that the exit status is non-zero.
-    if bad > 0 {
+    if unequal_regions > 0 {
         print!("{text}");
-        bail!("{bad} of {} regions are not known to be equal on all their stores", ids.len());
+        bail!("{unequal_regions} of {} regions are not known to be equal on all their stores", ids.len());
     }
     Ok(text)
 }
@@ -51,6 +53,7 @@ async fn await_verification(
     patience: WaitOptions,
 ) -> anyhow::Result<VerifyRegionResponse> {
     ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
+
     let started = SystemClock.now();
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };
     loop {
@@ -58,6 +61,7 @@ async fn await_verification(
         if answer.ended || SystemClock.now().since(started) >= patience.timeout {
             return Ok(answer);
         }
+
         request.mark = answer.mark;
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
@@ -80,10 +84,10 @@ fn result_row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
     ]
 }
 
-fn describe_difference(found: &ReplicaDifference) -> Vec<String> {
-    let who = format!("s{} differs from s{}", found.store_id, found.than_store_id);
-    let of_region = (!found.region.is_empty()).then(|| format!("{who}: the region is {}", found.region));
-    let ranges = found
+fn describe_difference(difference: &ReplicaDifference) -> Vec<String> {
+    let who = format!("s{} differs from s{}", difference.store_id, difference.than_store_id);
+    let of_region = (!difference.region.is_empty()).then(|| format!("{who}: the region is {}", difference.region));
+    let ranges = difference
         .ranges
         .iter()
         .map(|r| format!("{who} in {} .. {}", format_boundary(&r.start_key), format_boundary(&r.end_key)));

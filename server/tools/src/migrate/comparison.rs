@@ -71,10 +71,12 @@ pub(super) async fn checksums(
         let [source_sum, target_sum] = [&source.client, &target.client].map(|client| checksum(client, table, columns));
         futures::future::try_join(source_sum, target_sum).await.with_context(|| format!("comparing {}", table.name))
     };
+
     let all = of_columns(&table.columns).await?;
     if all.0 == all.1 || table.columns == table.written_columns || !older_source::computes_otherwise(source) {
         return Ok(all);
     }
+
     let written = of_columns(&table.written_columns).await?;
     if written.0 == written.1 {
         println!("The generated columns of {} have other values in the cluster, as in PostgreSQL 18.", table.name);

@@ -55,23 +55,27 @@ pub(super) async fn run(
     source: &SourceDatabase,
     target: &TargetDatabase,
     subscription: &Subscription<'_>,
-    all: &[Table],
+    tables: &[Table],
 ) -> anyhow::Result<bool> {
     subscription.disable().await?;
     if has_source_writes(source, subscription).await? {
         return Ok(false);
     }
-    println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
-    let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
+
+    println!("Cutting over: copying the rest, and comparing {} tables.", tables.len());
+    let (published, others): (Vec<&Table>, Vec<&Table>) = tables.iter().partition(|table| table.obstacle.is_none());
     let sequences = query_texts(&source.client, SEQUENCE_VALUES).await?;
+
     let mut copies = Vec::new();
     for table in &others {
         copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
     }
+
     target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
     let large_objects =
         hash_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
+
     let mut rows = 0;
     let mut differences = Vec::new();
     for table in published.into_iter().chain(others.iter().copied()) {
@@ -84,11 +88,13 @@ pub(super) async fn run(
             ));
         }
     }
+
     for (table, copy) in others.into_iter().zip(copies) {
         if comparison::checksum(&source.client, table, &table.written_columns).await? != copy {
             return Ok(false);
         }
     }
+
     copy_sequences(source, target).await?;
     if hash_large_objects(&source.client, None).await? != large_objects
         || query_texts(&source.client, SEQUENCE_VALUES).await? != sequences
@@ -96,6 +102,8 @@ pub(super) async fn run(
     {
         return Ok(false);
     }
+
+    // A write at the source also makes tables differ, so differences count only once writes are ruled out.
     if !differences.is_empty() {
         bail!(
             "these tables differ, so the migration is not complete:\n  {}\n\
@@ -103,7 +111,8 @@ pub(super) async fn run(
             differences.join("\n  ")
         );
     }
-    println!("All {} tables are equal, with {rows} rows.", all.len());
+
+    println!("All {} tables are equal, with {rows} rows.", tables.len());
     Ok(true)
 }
 
@@ -127,6 +136,7 @@ async fn copy_table(source: &SourceDatabase, target: &TargetDatabase, table: &Ta
     let from = table.reference();
     let columns = &table.written_columns;
     let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
+
     target.client.batch_execute("BEGIN").await?;
     let mut checksum = ChecksumBuilder::default();
     let copy = async {
@@ -140,6 +150,7 @@ async fn copy_table(source: &SourceDatabase, target: &TargetDatabase, table: &Ta
         }
         output.finish().await
     };
+
     let outcome = copy.await;
     let end = target.client.batch_execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
     outcome?;
@@ -154,6 +165,7 @@ async fn hash_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow
         Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
         None => None,
     };
+
     let mut oid = 0_u32;
     let mut hash = Sha256::new();
     loop {
@@ -161,11 +173,13 @@ async fn hash_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow
         if rows.is_empty() {
             return Ok(hash.finalize()[..].to_vec());
         }
+
         for row in rows {
             oid = row.try_get(0)?;
             if let Some(target) = copy_to {
                 target.batch_execute(row.try_get(1)?).await?;
             }
+
             for offset in (0_i64..).step_by(CHUNK_BYTES as usize) {
                 let chunk: Vec<u8> = client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
                 hash.update(format!("{oid} {} ", chunk.len()));
@@ -188,12 +202,14 @@ async fn refresh_materialized_views(source: &SourceDatabase, target: &TargetData
         SELECT format('SELECT pg_catalog.set_config(%L, %L, true);', name, reset_val) FROM pg_settings
         WHERE name IN ('search_path', 'TimeZone', 'DateStyle', 'IntervalStyle', 'extra_float_digits', 'bytea_output',
                        'default_text_search_config')";
+
     let settings = query_texts(&source.client, SETTINGS).await?.concat();
     let refresh = format!("{settings} SET LOCAL row_security = on; REFRESH MATERIALIZED VIEW");
     let mut waiting = tables::common_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
     for view in &waiting {
         target.client.batch_execute(&format!("{refresh} {} WITH NO DATA", view.quoted())).await?;
     }
+
     // A view that reads an empty one fails, and waits for the next round. That finds the order even where a function
     // hides the dependency.
     while !waiting.is_empty() {
@@ -204,6 +220,7 @@ async fn refresh_materialized_views(source: &SourceDatabase, target: &TargetData
                 outcome => outcome.with_context(|| format!("refreshing {view}"))?,
             }
         }
+
         if waiting.len() == count {
             for view in std::mem::take(&mut waiting) {
                 println!("The materialized view {view} stays without data, because it reads one that has none.");

@@ -61,9 +61,11 @@ impl PgDump {
                 version => newest = newest.max(version),
             }
         }
-        let found = newest.map_or_else(|| "none was found".to_owned(), |version| format!("only {version} was found"));
+
+        let search_result =
+            newest.map_or_else(|| "none was found".to_owned(), |version| format!("only {version} was found"));
         bail!(
-            "pg_dump {needed} or later is needed to read the schema, and {found}: \
+            "pg_dump {needed} or later is needed to read the schema, and {search_result}: \
              install it (postgresql-client-{needed}), or name it with --pg-dump"
         )
     }
@@ -73,10 +75,15 @@ impl PgDump {
         let mut command = Command::new(&self.0);
         let mut connection = source.connection.clone();
         // Other users of the machine can read a program's arguments, but not its environment.
-        command.envs(connection.remove("password").map(|password| ("PGPASSWORD", password)));
+        if let Some(password) = connection.remove("password") {
+            command.env("PGPASSWORD", password);
+        }
         command.args(["--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--no-password"]);
-        command.args(super::older_source::has_keyword_names(source).await?.then_some("--quote-all-identifiers"));
+        if super::older_source::has_keyword_names(source).await? {
+            command.arg("--quote-all-identifiers");
+        }
         command.args(["--encoding=UTF8", "--dbname", &connection.to_keywords()]).stdin(Stdio::null());
+
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
         let text = String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?;

@@ -107,23 +107,28 @@ pub(super) async fn run(
         // The user may also have added what the target must lack until the cut-over.
         schema::commit_with_state(target, &schema::read_post_data(source).await?.removals, state, true).await?;
     }
+
     let mut follower = MigrationFollower::new(source, target, state, pg_dump);
     follower.check_schema().await?;
     let tables = tables::tables_to_migrate(source, target, options.skip_refused).await?;
     tables::check_sequences(source, target, options.skip_refused).await?;
+
     follower.subscription.start(&tables, &source.connection_for_nodes(options.nodes_from.as_deref())?).await?;
     follower.catch_up(&tables).await?;
+
     if !policy.is_requested.load(Ordering::Relaxed) {
         println!("The cluster has caught up, and goes on following even without this command.");
         if !policy.is_interactive {
             println!("To finish, stop the application's writes and run the command again with --cut-over.");
             return Ok(false);
         }
+
         println!("To finish, stop the application's writes and press Enter.");
         while !policy.is_requested.load(Ordering::Relaxed) {
             follower.poll().await?;
         }
     }
+
     let verified = State { phase: Phase::Verified, ..state.clone() };
     loop {
         follower.await_source_idle(policy.quiet).await?;
@@ -139,9 +144,11 @@ pub(super) async fn run(
                 return Err(error);
             }
         }
+
         follower.subscription.enable().await?;
         follower.last_write.1 = SystemClock.now();
     }
+
     *state = verified;
     Ok(true)
 }
@@ -185,15 +192,18 @@ impl<'a> MigrationFollower<'a> {
         if SystemClock.now() >= self.next_dump {
             self.check_schema().await?;
         }
+
         let written_rows = query_texts(&self.source.client, WRITTEN_ROWS).await?;
         let has_open_writers = cut_over::has_open_writers(self.source).await?;
         if has_open_writers || written_rows != self.last_write.0 {
             self.last_write = (written_rows, SystemClock.now());
         }
+
         let status = self.subscription.status().await?;
         let now = SystemClock.now();
         let positions = self.subscription.positions().await?;
         let lag = self.lag_meter.observe(now, &positions);
+
         ensure!(status.state != "disabled", "the subscription was disabled; run the command again to resume");
         self.failing_since = (status.state == "failed").then(|| self.failing_since.unwrap_or(now));
         if self.failing_since.is_some_and(|since| now.since(since) >= FAILURE_PATIENCE) {
@@ -201,11 +211,13 @@ impl<'a> MigrationFollower<'a> {
             let error = status.error.unwrap_or_default();
             bail!("the subscription fails: {error}\nMend the cause and run the command again, or give up with --abort");
         }
+
         if now >= self.next_report {
             let writers = if has_open_writers { "; a writing transaction is open at the source" } else { "" };
             println!("{}{writers}", self.progress_text(&status, &positions, lag).await?);
             self.next_report = now + REPORT_INTERVAL;
         }
+
         let is_recent = self.lag_meter.applied_until.is_some_and(|until| now.since(until) <= CAUGHT_UP_LAG);
         Ok(status.tables_copying == 0 && is_recent)
     }
@@ -249,14 +261,10 @@ impl<'a> MigrationFollower<'a> {
         if !cut_over::run(self.source, self.target, &self.subscription, all).await? {
             return Ok(false);
         }
+
         self.check_schema().await?;
-        schema::commit_with_state(
-            self.target,
-            &schema::read_post_data(self.source).await?.additions,
-            verified,
-            may_skip,
-        )
-        .await?;
+        let additions = schema::read_post_data(self.source).await?.additions;
+        schema::commit_with_state(self.target, &additions, verified, may_skip).await?;
         Ok(true)
     }
 }

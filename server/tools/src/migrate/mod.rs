@@ -111,6 +111,7 @@ async fn run_with_retries(mut options: MigrateOptions) -> anyhow::Result<()> {
         } else if SystemClock.now() >= deadline || !servers::is_unreachable(&error) {
             return Err(error);
         }
+
         println!("Starting again after an interruption: {error:#}");
         SystemClock.sleep(RETRY_PAUSE).await;
     }
@@ -138,28 +139,32 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
         let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(&source).await?;
         return report::assess(&source, &cluster, &dump).await?.conclude(options.skip_refused);
     }
-    let mut begun = None;
+
+    let mut existing = None;
     if let Some(target) = cluster.open_existing().await?
         && let Some(state) = State::read(&target).await?
     {
         ensure!(state.source == source.id, "the database \"{}\" was migrated from another source", target.database);
         source.lock(&state.name).await?;
-        begun = Some((target, state));
+        existing = Some((target, state));
     }
+
     if options.abort || options.restart {
-        ensure!(begun.is_some() || options.restart, "there is no migration into \"{}\"", cluster.database);
-        if let Some((target, state)) = begun.take() {
+        ensure!(existing.is_some() || options.restart, "there is no migration into \"{}\"", cluster.database);
+        if let Some((target, state)) = existing.take() {
             abort(&source, &target, state).await?;
             if options.abort {
                 return Ok(());
             }
+
             schema::reset_target(&target).await?;
             target.unlock().await?;
         }
         options.restart = false;
     }
-    let (target, mut state) = match begun {
-        Some(begun) => begun,
+
+    let (target, mut state) = match existing {
+        Some(existing) => existing,
         None => begin(options, &source, &cluster).await?,
     };
     match state.phase {
@@ -172,14 +177,18 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
         Phase::Verified => resume_cut_over(&source, &target, &state).await?,
         Phase::Complete => {}
     }
+
     if state.phase == Phase::Verified {
         report::print_different_roles(&source, &target).await?;
         Subscription::new(&source, &target, &state).remove().await?;
         let updates = older_source::stem_updates(&source).await?;
         let state = State { phase: Phase::Complete, ..state };
         schema::commit_with_state(&target, &updates, &state, options.skip_refused).await?;
-        older_source::remarks(&source).await?.iter().for_each(|remark| println!("Warning: {remark}"));
+        for remark in older_source::remarks(&source).await? {
+            println!("Warning: {remark}");
+        }
     }
+
     println!("The migration is complete. Connect the application to \"{}\" in the cluster.", target.database);
     Ok(())
 }
@@ -192,10 +201,12 @@ async fn begin(
 ) -> anyhow::Result<(TargetDatabase, State)> {
     let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(source).await?;
     report::assess(source, cluster, &dump).await?.conclude(options.skip_refused)?;
+
     println!("Loading the roles and the schema.");
     let target = cluster.open_or_create(source).await?;
     let state = State::new(&source.id, dump.fingerprint());
     ensure!(schema::is_empty(&target).await?, "the database \"{}\" is not empty", target.database);
+
     let mut statements = schema::schema_statements(source, &target, &dump).await?;
     statements.extend(schema::read_post_data(source).await?.removals);
     schema::commit_with_state(&target, &statements, &state, options.skip_refused).await?;

@@ -98,19 +98,23 @@ async fn try_schema(
     let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
     let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
     cluster.client.batch_execute(&drop_scratch).await?;
+
     let trial = async {
         let scratch = cluster.create(&name, locale).await?;
         scratch.client.batch_execute("BEGIN").await?;
         let mut diagnostics =
             schema::try_statements(&scratch, &schema::schema_statements(source, &scratch, dump).await?).await?;
+
         // After a refusal, rehearsing the cut-over would only repeat it.
         if diagnostics.refusals.is_empty() {
             let PostDataObjects { removals, additions } = schema::read_post_data(source).await?;
             diagnostics.refusals = schema::try_statements(&scratch, &[removals, additions].concat()).await?.refusals;
         }
+
         scratch.client.batch_execute("ROLLBACK").await?;
         anyhow::Ok(diagnostics)
     };
+
     let diagnostics = trial.await;
     let removal = cluster.client.batch_execute(&drop_scratch).await;
     let diagnostics = diagnostics?;
@@ -131,16 +135,22 @@ async fn source_problems(source: &SourceDatabase, all: &[Table]) -> anyhow::Resu
     Ok(problems)
 }
 
-async fn remarks(source: &SourceDatabase, cluster: &ClusterConnection, all: &[Table]) -> anyhow::Result<Vec<String>> {
-    let mut remarks = Vec::from_iter(all.iter().filter_map(|table| {
+async fn remarks(
+    source: &SourceDatabase,
+    cluster: &ClusterConnection,
+    tables: &[Table],
+) -> anyhow::Result<Vec<String>> {
+    let mut remarks = Vec::from_iter(tables.iter().filter_map(|table| {
         let name = &table.name;
         let size = HumanBytes(table.bytes);
         let obstacle = table.obstacle.as_ref()?;
         Some(format!("The table {name} ({size}) is copied only at the cut-over, because {obstacle}."))
     }));
+
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(query_texts(&source.client, &query).await?);
     remarks.extend(super::older_source::remarks(source).await?);
+
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
         PasswordTransfer::Unreadable => Some("only a superuser of the source can read them"),
@@ -158,15 +168,17 @@ pub(super) async fn assess(
     cluster: &ClusterConnection,
     dump: &SchemaDump,
 ) -> anyhow::Result<AssessmentReport> {
-    let all = tables::source_tables(source).await?;
-    let mut problems = source_problems(source, &all).await?;
-    let mut remarks = remarks(source, cluster, &all).await?;
+    let tables = tables::source_tables(source).await?;
+    let mut blockers = source_problems(source, &tables).await?;
+    let mut remarks = remarks(source, cluster, &tables).await?;
     let mut locale = Locale::of_source(source).await?;
+
     if let Some(target) = cluster.open_existing().await? {
         if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
-            problems
+            blockers
                 .push(format!("The cluster's database \"{}\" is not empty. Name another in --to.", target.database));
         }
+
         if let Some(target_locale) =
             Locale::of(&target.client, &target.database).await?.filter(|candidate| *candidate != locale)
         {
@@ -176,31 +188,26 @@ pub(super) async fn assess(
             ));
             locale = target_locale;
         }
+
         target.unlock().await?;
     }
+
     let version = source.major_version;
-    let size = HumanBytes(all.iter().map(|table| table.bytes).sum());
-    let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
-    Ok(AssessmentReport {
-        size_summary: extent,
-        blockers: problems,
-        diagnostics: try_schema(source, cluster, dump, &locale).await?,
-        remarks,
-    })
+    let size = HumanBytes(tables.iter().map(|table| table.bytes).sum());
+    let size_summary =
+        format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, tables.len());
+    let diagnostics = try_schema(source, cluster, dump, &locale).await?;
+    Ok(AssessmentReport { size_summary, blockers, diagnostics, remarks })
 }
 
 impl AssessmentReport {
     /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
     pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
-        let AssessmentReport {
-            size_summary: extent,
-            blockers: problems,
-            diagnostics: Diagnostics { refusals, notices },
-            remarks,
-        } = self;
-        println!("The database {extent}");
+        let AssessmentReport { size_summary, blockers, diagnostics: Diagnostics { refusals, notices }, remarks } = self;
+
+        println!("The database {size_summary}");
         for (heading, entries) in [
-            ("These must be mended first", &problems),
+            ("These must be mended first", &blockers),
             ("FlareDB refuses these statements; later ones may fail only because of earlier ones", &refusals),
             ("FlareDB accepts these statements with a notice", &notices),
             ("Note", &remarks),
@@ -209,11 +216,13 @@ impl AssessmentReport {
                 println!("{heading}:\n  {}", entries.join("\n  "));
             }
         }
-        ensure!(problems.is_empty(), "the migration cannot begin; nothing was changed");
+
+        ensure!(blockers.is_empty(), "the migration cannot begin; nothing was changed");
         ensure!(
             may_skip || refusals.is_empty(),
             "FlareDB refuses a part of the schema; nothing was changed. --skip-refused leaves that part out"
         );
+
         if refusals.is_empty() {
             println!("FlareDB accepts the whole schema.");
         }

@@ -163,20 +163,25 @@ async fn create_role_statements(
             created.insert(name);
         }
     }
+
     if PasswordTransfer::between(source, &target.client).await? == PasswordTransfer::Copied {
         let query = "SELECT rolname::text, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL";
         for row in source.client.query(query, &[]).await? {
             let name: &str = row.try_get(0)?;
             let summary = format!("ALTER ROLE {} PASSWORD", escape_identifier(name));
             let sql = format!("{summary} {}", escape_literal(row.try_get(1)?));
-            statements.extend(created.contains(name).then_some(Statement { sql, summary }));
+            if created.contains(name) {
+                statements.push(Statement { sql, summary });
+            }
         }
     }
+
     for row in source.client.query(MEMBERSHIPS, &[]).await? {
         if created.contains(row.try_get::<_, &str>(0)?) || created.contains(row.try_get::<_, &str>(1)?) {
             statements.push(Statement::new(row.try_get(2)?));
         }
     }
+
     Ok((statements, created))
 }
 
@@ -197,6 +202,7 @@ async fn setting_statements(
             (Some(role), false) if created.contains(role) => format!("ROLE {}", escape_identifier(role)),
             _ => continue,
         };
+
         // Applications keep secrets in their own settings, so the summary has no value.
         let summary = format!("ALTER {subject} SET {}", escape_identifier(name));
         statements.push(Statement { sql: format!("{summary} TO {value}"), summary });
@@ -254,6 +260,7 @@ pub(super) struct Diagnostics {
 pub(super) async fn try_statements(target: &TargetDatabase, statements: &[Statement]) -> anyhow::Result<Diagnostics> {
     /// A dump hides notices, which name the indexes and parameters that have no effect.
     const NEXT: &str = "RELEASE statement; SET client_min_messages = notice; SAVEPOINT statement";
+
     let mut diagnostics = Diagnostics::default();
     target.client.batch_execute("SAVEPOINT statement").await?;
     for Statement { sql, summary } in statements {
@@ -263,6 +270,7 @@ pub(super) async fn try_statements(target: &TargetDatabase, statements: &[Statem
             target.client.batch_execute(NEXT).await?;
             continue;
         };
+
         let refusal = error.as_db_error().map(|refusal| {
             let hint = refusal.hint().map(|hint| format!(". {hint}")).unwrap_or_default();
             format!("{summary}\n    {}: {}{hint}", refusal.code().code(), refusal.message())
@@ -272,6 +280,7 @@ pub(super) async fn try_statements(target: &TargetDatabase, statements: &[Statem
             Some(refusal) if !is_transient(&error) => diagnostics.refusals.push(refusal),
             _ => return Err(error.context(summary.clone())),
         }
+
         target.client.batch_execute("ROLLBACK TO statement").await?;
     }
     Ok(diagnostics)
@@ -290,6 +299,7 @@ pub(super) async fn commit_with_state(
         target.client.batch_execute("ROLLBACK").await?;
         bail!("FlareDB refuses these statements; --skip-refused leaves them out:\n  {}", refusals.join("\n  "));
     }
+
     state.write(target).await?;
     target.client.batch_execute("COMMIT").await.context("committing the schema")
 }

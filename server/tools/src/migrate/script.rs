@@ -32,10 +32,12 @@ fn is_word_byte(byte: &u8) -> bool {
 fn quoted_length(text: &[u8], has_escapes: bool) -> usize {
     let mut at = 1;
     while let Some(byte) = text.get(at) {
-        match *byte == text[0] {
-            true if has_escapes && text.get(at + 1) == Some(byte) => at += 2,
-            true => return at + 1,
-            false => at += if has_escapes && *byte == b'\\' { 2 } else { 1 },
+        if *byte != text[0] {
+            at += if has_escapes && *byte == b'\\' { 2 } else { 1 };
+        } else if has_escapes && text.get(at + 1) == Some(byte) {
+            at += 2;
+        } else {
+            return at + 1;
         }
     }
     text.len()
@@ -88,6 +90,7 @@ pub(super) fn split_statements(script: &str) -> Vec<Statement> {
     let mut parentheses = 0_usize;
     let mut blocks = 0_usize;
     let mut previous = "";
+
     while at < script.len() {
         let token = &script[at..at + token_length(&script[at..])];
         let is_blank = token.trim_ascii().is_empty() || ["--", "/*", "\\"].iter().any(|mark| token.starts_with(mark));
@@ -108,6 +111,7 @@ pub(super) fn split_statements(script: &str) -> Vec<Statement> {
         }
         at += token.len();
     }
+
     statements.extend(start.map(|start| Statement::new(script[start..].to_owned())));
     statements
 }

@@ -133,6 +133,7 @@ impl SourceDatabase {
         let mut connection = source_connection(dsn).context("--from")?;
         let client = connection.connect().await.context("connecting to the source")?;
         ensure!(!is_flaredb(&client).await?, "--from names a FlareDB cluster; to copy one, use a backup");
+
         let query = "SELECT current_setting('server_version_num')::oid, session_user::text, datname::text,
                             system_identifier || '/' || oid
                      FROM pg_catalog.pg_database, pg_catalog.pg_control_system() WHERE datname = current_database()";
@@ -140,6 +141,7 @@ impl SourceDatabase {
         let major_version = row.try_get::<_, u32>(0)? / 10_000;
         ensure!(major_version >= OLDEST_VERSION, "the source must be PostgreSQL {OLDEST_VERSION} or later");
         client.batch_execute(SESSION_SETTINGS).await?;
+
         let database: String = row.try_get(2)?;
         connection.set("user", row.try_get::<_, String>(1)?);
         connection.set("dbname", database.clone());
@@ -199,15 +201,18 @@ impl ClusterConnection {
         let is_address = !dsn.contains('=') && !dsn.contains("://");
         let dsn = if is_address { format!("postgresql://{dsn}") } else { dsn.to_owned() };
         let mut connection = ConnectionString::parse(&dsn).context("--to")?;
+
         add_defaults(&mut connection, |keyword| keyword == "password");
         set_default(&mut connection, "user", "postgres");
         set_default(&mut connection, "port", "5433");
         let database = connection.remove("dbname").unwrap_or_else(|| default_database.to_owned());
         connection.set("dbname", "postgres");
+
         let client = connection.connect().await.context("connecting to the cluster")?;
         ensure!(is_flaredb(&client).await?, "--to does not name a FlareDB cluster");
         let is_superuser = query_texts(&client, "SELECT current_setting('is_superuser')").await? == ["on"];
         ensure!(is_superuser, "--to must name a superuser");
+
         client.batch_execute(SESSION_SETTINGS).await?;
         take_advisory_lock(&client, &format!("into {database}")).await?;
         Ok(ClusterConnection { client, connection, database })
@@ -216,8 +221,10 @@ impl ClusterConnection {
     /// Connects to a database of the cluster.
     pub async fn open(&self, database: &str) -> anyhow::Result<TargetDatabase> {
         let mut connection = self.connection.clone();
-        let notices = Arc::<Mutex<Vec<String>>>::default();
         connection.set("dbname", database);
+
+        let notices = Arc::<Mutex<Vec<String>>>::default();
+
         let received = Arc::clone(&notices);
         let keep = move |notice: tokio_postgres::error::DbError| {
             let mut received = received.lock();
@@ -225,6 +232,7 @@ impl ClusterConnection {
                 received.push(notice.message().to_owned());
             }
         };
+
         let client = connection.connect_with_notices(keep).await.context("connecting to the cluster")?;
         client.batch_execute(SESSION_SETTINGS).await?;
         client.batch_execute("SET session_replication_role = replica").await?;
@@ -273,15 +281,17 @@ impl Locale {
                             coalesce(d->>'datlocale', d->>'daticulocale', '')
                      FROM (SELECT to_jsonb(own) AS d FROM pg_database AS own WHERE datname::text = $1) AS found";
         let Some(row) = client.query_opt(query, &[&database]).await? else { return Ok(None) };
+
         let [collate, ctype, other] = [0, 1, 3].map(|at| row.try_get::<_, &str>(at).map(escape_literal));
-        Ok(Some(Locale(match row.try_get::<_, Option<&str>>(2)? {
+        let clause = match row.try_get::<_, Option<&str>>(2)? {
             Some("i") => {
                 format!("LC_COLLATE {} LC_CTYPE {} LOCALE_PROVIDER icu ICU_LOCALE {}", collate?, ctype?, other?)
             }
             // The built-in provider sorts by code points.
             Some("b") => format!("LC_COLLATE 'C' LC_CTYPE {}", ctype?),
             _ => format!("LC_COLLATE {} LC_CTYPE {}", collate?, ctype?),
-        })))
+        };
+        Ok(Some(Locale(clause)))
     }
 
     pub async fn of_source(source: &SourceDatabase) -> anyhow::Result<Locale> {

@@ -104,6 +104,7 @@ impl<'a> Subscription<'a> {
             self.drop_slot().await?;
             source.batch_execute(&format!("CREATE PUBLICATION {name}")).await?;
         }
+
         let table_names = BTreeSet::from_iter(
             tables.iter().filter(|candidate| candidate.obstacle.is_none()).map(|table| table.name.clone()),
         );
@@ -113,17 +114,20 @@ impl<'a> Subscription<'a> {
         for table in table_names.difference(&published) {
             self.alter_publication("ADD", table_list([table].into_iter())).await?;
         }
+
         let keywords = connection.to_keywords();
         let connection = escape_literal(&keywords);
         if !exists {
             return self.create(&connection).await;
         }
+
         self.positions().await?;
         let stored = format!("SELECT '' FROM pg_subscription WHERE subname = '{name}' AND subconninfo = $1");
         if self.target.client.query(&stored, &[&keywords]).await?.is_empty() {
             self.alter(&format!("CONNECTION {connection}")).await?;
         }
         self.enable().await?;
+
         let is_subscribed = format!(
             "c.oid IN (SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
                        WHERE subname = '{name}')"
@@ -141,13 +145,16 @@ impl<'a> Subscription<'a> {
         println!("Creating the slot {name}. That waits for the source's open transactions.");
         let slot = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')");
         self.source.client.batch_execute(&slot).await.context("creating the replication slot")?;
+
         let create =
             format!("CREATE SUBSCRIPTION {name} CONNECTION {connection} PUBLICATION {name} WITH (create_slot = false)");
         let Err(error) = self.target.client.batch_execute(&create).await else { return Ok(()) };
+
         // A slot that nobody reads would fill the source's disk.
         if !self.exists().await? {
             self.remove().await?;
         }
+
         let error = anyhow::Error::new(error);
         let hint =
             if is_transient(&error) { " (if the nodes reach the source otherwise, use --nodes-from)" } else { "" };

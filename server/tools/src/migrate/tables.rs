@@ -109,6 +109,7 @@ pub(super) async fn source_tables(source: &SourceDatabase) -> anyhow::Result<Vec
               OR c.relkind = 'r' AND NOT (c.relispartition AND pg_partition_root(c.oid)::oid IN ({REHASHED_ROOTS})))
          ORDER BY 1, 2"
     );
+
     let mut tables = Vec::new();
     for row in source.client.query(&query, &[]).await? {
         tables.push(Table {
@@ -132,6 +133,7 @@ pub(super) async fn tables_to_migrate(
     let present = relations(&target.client, "c.relkind IN ('r', 'p')").await?;
     let (tables, missing): (Vec<_>, Vec<_>) =
         source_tables(source).await?.into_iter().partition(|table| present.contains(&table.name));
+
     for table in missing {
         ensure!(may_skip, "the cluster lacks the table {}: create it, or leave it out with --skip-refused", table.name);
         println!("The table {} is left out, because the cluster lacks it.", table.name);

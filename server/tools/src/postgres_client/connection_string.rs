@@ -89,6 +89,7 @@ fn take_value(rest: &mut &str) -> anyhow::Result<String> {
             Some(other) => value.push(other),
         }
     }
+
     *rest = characters.as_str();
     Ok(value)
 }
@@ -157,6 +158,7 @@ impl ConnectionString {
             self.set("password", percent_decoded(password)?);
             rest = after;
         }
+
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (addresses, database) = rest.split_once('/').unwrap_or((rest, ""));
         let addresses = addresses.split(',').map(host_and_port).collect::<anyhow::Result<Vec<_>>>()?;
@@ -164,6 +166,7 @@ impl ConnectionString {
         self.set("host", percent_decoded(&hosts.join(","))?);
         self.set("port", ports.join(","));
         self.set("dbname", percent_decoded(database)?);
+
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (keyword, value) = parameter.split_once('=').context("missing \"=\" in a URI query parameter")?;
             match (keyword, value) {
@@ -202,19 +205,23 @@ impl ConnectionString {
             bail!("the connection option \"{keyword}\" is not supported");
         }
         ensure!(self.get("gssencmode") != Some("require"), "GSSAPI encryption is not supported");
+
         let mut pairs = vec![format_pair("sslmode", self.ssl_mode()?.negotiation())];
         pairs.extend(self.get("keepalives_count").map(|count| format_pair("keepalives_retries", count)));
         pairs.extend(self.get("fallback_application_name").map(|name| format_pair("application_name", name)));
         pairs.extend(DRIVER_KEYWORDS.iter().filter_map(|keyword| Some(format_pair(keyword, self.get(keyword)?))));
+
         let invalid = |error: tokio_postgres::Error| match std::error::Error::source(&error) {
             Some(cause) => anyhow!("{cause}"),
             None => anyhow!(error),
         };
         let mut config = pairs.join(" ").parse::<Config>().map_err(invalid)?;
+
         if let Some(text) = self.get("tcp_user_timeout") {
             let milliseconds = text.parse().ok().context("invalid value for option `tcp_user_timeout`")?;
             config.tcp_user_timeout(std::time::Duration::from_millis(milliseconds));
         }
+
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             config.host("localhost");
         }

@@ -50,6 +50,7 @@ impl ConnectionString {
             }
             outcome => outcome?,
         };
+
         Tasks::default().run("connection to PostgreSQL", async move {
             // An error of the connection also fails the client's calls, which report it.
             while let Some(Ok(message)) = poll_fn(|task| connection.poll_message(task)).await {

@@ -142,12 +142,14 @@ impl ConnectionString {
         });
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { roots, checks_host: mode == SslMode::VerifyFull, algorithms };
+
         let builder = ClientConfig::builder_with_provider(provider);
         let builder = match self.get("ssl_min_protocol_version") {
             Some("TLSv1.3") => builder.with_protocol_versions(&[&rustls::version::TLS13])?,
             _ => builder.with_safe_default_protocol_versions()?,
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+
         let mut config = match self.file_option("sslcert", "postgresql.crt").filter(|_| mode != SslMode::Disable) {
             None => builder.with_no_client_auth(),
             Some(certificate) => {
@@ -157,6 +159,7 @@ impl ConnectionString {
                 builder.with_client_auth_cert(certificates(certificate)?, key)?
             }
         };
+
         config.enable_sni = self.get("sslsni") != Some("0");
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(Arc::new(config))

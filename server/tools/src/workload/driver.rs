@@ -92,16 +92,17 @@ impl Driver {
     pub(super) async fn connect_any(&self) -> anyhow::Result<Session> {
         let since = self.elapsed();
         loop {
-            let mut last = None;
+            let mut last_error = None;
             for server in &self.servers {
                 match self.connect(server).await {
                     Ok(session) => return Ok(session),
-                    Err(error) => last = Some(error),
+                    Err(error) => last_error = Some(error),
                 }
             }
-            let Some(last) = last else { bail!("no --dsn was given") };
+
+            let Some(last_error) = last_error else { bail!("no --dsn was given") };
             if self.elapsed() - since > PATIENCE {
-                bail!("no server of --dsn takes connections: {last}");
+                bail!("no server of --dsn takes connections: {last_error}");
             }
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
         }
@@ -117,6 +118,7 @@ impl Driver {
                 Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
+
             if self.elapsed() - since > PATIENCE {
                 bail!("no server answers {sql}: {error}");
             }
@@ -143,17 +145,18 @@ impl Driver {
         load: &dyn Load,
         level: Level,
         pace: &LoadOptions,
-        notes: &HistoryRecorder,
+        recorder: &HistoryRecorder,
     ) -> anyhow::Result<()> {
         let until = self.elapsed() + pace.duration;
-        let sessions =
-            (0..pace.sessions).map(|session_number| self.run_session(load, level, pace, session_number, until, notes));
+        let sessions = (0..pace.sessions)
+            .map(|session_number| self.run_session(load, level, pace, session_number, until, recorder));
         let numbers = join_all(sessions).await;
-        if notes.counts().committed == 0 {
+
+        if recorder.counts().committed == 0 {
             bail!("no transaction was committed: there is nothing to check");
         }
         let number = numbers.into_iter().max().unwrap_or(0) + 1;
-        self.read_final_state(load, number, notes).await
+        self.read_final_state(load, number, recorder).await
     }
 
     /// Runs the transactions of one client (number `session_number`) until the time `until`. After a broken connection
@@ -166,41 +169,45 @@ impl Driver {
         pace: &LoadOptions,
         session_number: u64,
         until: Duration,
-        notes: &HistoryRecorder,
+        recorder: &HistoryRecorder,
     ) -> u64 {
-        let mut chance = ChaCha8Rng::seed_from_u64(pace.seed.wrapping_mul(SEATS_APART).wrapping_add(session_number));
+        let mut rng = ChaCha8Rng::seed_from_u64(pace.seed.wrapping_mul(SEATS_APART).wrapping_add(session_number));
         let mut number = session_number;
         let mut server = session_number as usize % self.servers.len();
         let mut session: Option<Session> = None;
+
         while self.elapsed() < until {
             let Some(open) = &session else {
                 match self.connect_at_level(&self.servers[server], level).await {
                     Ok(open) => session = Some(open),
                     Err(error) => {
-                        notes.count_error(&format!("connecting: {error}"));
+                        recorder.count_error(&format!("connecting: {error}"));
                         server = (server + 1) % self.servers.len();
                         SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
                     }
                 }
                 continue;
             };
+
             let mut attempt = TransactionAttempt::new(open);
             let invoked_ns = self.elapsed_ns();
             let end = {
-                let step = load.step(&mut attempt, &mut chance);
+                let step = load.step(&mut attempt, &mut rng);
                 tokio::time::timeout(self.timeout, step).await
             };
-            let end = self.classify_outcome(open, &attempt, end, notes).await;
+            let end = self.classify_outcome(open, &attempt, end, recorder).await;
+
             let (TransactionOutcome::Answered(outcome) | TransactionOutcome::Broken(outcome)) = end;
             let operations = attempt.operations;
             let returned_ns = self.elapsed_ns();
-            notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
+            recorder.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
+
             if matches!(end, TransactionOutcome::Broken(_)) || outcome == Outcome::Unknown {
                 session = None;
                 number += pace.sessions;
                 server = (server + 1) % self.servers.len();
             }
-            self.pause_for_rate(pace, &mut chance).await;
+            self.pause_for_rate(pace, &mut rng).await;
         }
         number
     }
@@ -210,21 +217,23 @@ impl Driver {
         session: &Session,
         attempt: &TransactionAttempt<'_>,
         end: Result<Result<(), Error>, tokio::time::error::Elapsed>,
-        notes: &HistoryRecorder,
+        recorder: &HistoryRecorder,
     ) -> TransactionOutcome {
         let error = match end {
             Ok(Ok(())) => return TransactionOutcome::Answered(attempt.outcome(None)),
             Err(_) => {
-                notes.count_error("no answer in time");
+                recorder.count_error("no answer in time");
                 return TransactionOutcome::Broken(attempt.outcome(None));
             }
             Ok(Err(error)) => error,
         };
-        notes.count_error(&error_summary(&error));
+
+        recorder.count_error(&error_summary(&error));
         let outcome = attempt.outcome(Some(&error));
+
         // A failed transaction stays open until it is rolled back.
-        let cleared = tokio::time::timeout(self.timeout, session.batch_execute("ROLLBACK")).await;
-        match cleared {
+        let rollback = tokio::time::timeout(self.timeout, session.batch_execute("ROLLBACK")).await;
+        match rollback {
             Ok(Ok(())) if !session.is_closed() => TransactionOutcome::Answered(outcome),
             _ => TransactionOutcome::Broken(outcome),
         }
@@ -238,25 +247,26 @@ impl Driver {
     }
 
     /// Reads the final state of the tables and records it as a transaction, retrying for up to `PATIENCE`.
-    async fn read_final_state(&self, load: &dyn Load, number: u64, notes: &HistoryRecorder) -> anyhow::Result<()> {
+    async fn read_final_state(&self, load: &dyn Load, number: u64, recorder: &HistoryRecorder) -> anyhow::Result<()> {
         let since = self.elapsed();
         loop {
             let session = self.connect_any().await?;
             let mut attempt = TransactionAttempt::new(&session);
             let invoked_ns = self.elapsed_ns();
-            let looked = tokio::time::timeout(PATIENCE, load.look(&mut attempt)).await;
-            let error = match looked {
+            let result = tokio::time::timeout(PATIENCE, load.look(&mut attempt)).await;
+            let error = match result {
                 Ok(Ok(())) => {
                     let outcome = attempt.outcome(None);
                     let operations = attempt.operations;
                     let returned_ns = self.elapsed_ns();
-                    notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
+                    recorder.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
                     return Ok(());
                 }
                 Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
-            notes.count_error(&error);
+
+            recorder.count_error(&error);
             if self.elapsed() - since > PATIENCE {
                 bail!("nobody tells what is there in the end: {error}");
             }

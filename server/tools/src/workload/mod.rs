@@ -193,27 +193,32 @@ async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
     let load = loads::create_workload(options.name);
     let level = options.isolation.unwrap_or_else(|| options.name.default_isolation()).level();
     let drive = Driver::new(&options.servers.dsns, options.servers.timeout)?;
+
     let header = history::Header {
         format: history::FORMAT,
         workload: options.name.workload(),
         level,
         accounts: load.accounts(),
     };
-    let notes = HistoryRecorder::start(header, options.history.as_deref(), !options.no_check)?;
+    let recorder = HistoryRecorder::start(header, options.history.as_deref(), !options.no_check)?;
+
     if !options.prepared {
         drive.init(load.as_ref()).await?;
     }
+
     let pace = driver::LoadOptions {
         sessions: options.sessions,
         duration: options.duration,
         rate: options.rate,
         seed: options.seed,
     };
-    let ended = drive.run(load.as_ref(), level, &pace, &notes).await;
-    let tally = notes.counts();
-    println!("{tally}");
-    let recorded = notes.finish()?;
-    ended?;
+    let result = drive.run(load.as_ref(), level, &pace, &recorder).await;
+
+    let counts = recorder.counts();
+    println!("{counts}");
+    let recorded = recorder.finish()?;
+    result?;
+
     match recorded {
         Some(history) => report_verdict(&history::check(&history, default_guarantee(level))?),
         None => Ok(()),

@@ -55,7 +55,11 @@ impl fmt::Display for OutcomeCounts {
             self.unknown,
             seconds(self.pause_ns)
         )?;
-        self.errors.iter().try_for_each(|(message, count)| write!(f, "\n  {count} × {message}"))
+
+        for (message, count) in &self.errors {
+            write!(f, "\n  {count} × {message}")?;
+        }
+        Ok(())
     }
 }
 
@@ -81,13 +85,14 @@ impl HistoryRecorder {
             Ok(file)
         };
         let file = path.map(|p| create(p).with_context(|| format!("writing {}", p.display()))).transpose()?;
-        let open = RecorderState {
+
+        let state = RecorderState {
             file,
             write_error: None,
             transactions: keep.then(Vec::new),
             counts: OutcomeCounts::default(),
         };
-        Ok(HistoryRecorder { header, state: Mutex::new(open) })
+        Ok(HistoryRecorder { header, state: Mutex::new(state) })
     }
 
     /// Records a finished transaction.

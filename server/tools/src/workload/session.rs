@@ -29,6 +29,7 @@ pub(super) fn parse_dsn(dsn: &str) -> anyhow::Result<Config> {
         _ => dsn.parse().with_context(|| format!("--dsn {dsn:?} is neither HOST:PORT nor a connection string"))?,
     };
     ensure!(!config.get_hosts().is_empty() || !config.get_hostaddrs().is_empty(), "--dsn {dsn:?} names no host");
+
     if config.get_user().is_none() {
         config.user("postgres");
     }
@@ -38,6 +39,7 @@ pub(super) fn parse_dsn(dsn: &str) -> anyhow::Result<Config> {
     if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
         config.password(password);
     }
+
     config.connect_timeout(CONNECT_TIMEOUT).application_name("flaredb workload");
     Ok(config)
 }

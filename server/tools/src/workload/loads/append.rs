@@ -123,21 +123,22 @@ impl Append {
         if chance.random_bool(0.5) { vec![read] } else { vec![read, lists.next_append((at + IN_USE / 2) % IN_USE)] }
     }
 
-    fn choose_steps(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
+    fn choose_steps(&self, rng: &mut ChaCha8Rng) -> Vec<Step> {
         let lists = &mut *self.lists.lock();
-        let count = chance.random_range(1..=STEPS_MAX);
-        let steps = (0..count).map(|_| {
-            let at = chance.random_range(0..IN_USE);
-            let n = lists.in_use[at].0;
-            match chance.random_range(0..8) {
-                0..4 => lists.next_append(at),
+        let count = rng.random_range(1..=STEPS_MAX);
+        let mut steps = Vec::new();
+        for _ in 0..count {
+            let slot = rng.random_range(0..IN_USE);
+            let n = lists.in_use[slot].0;
+            steps.push(match rng.random_range(0..8) {
+                0..4 => lists.next_append(slot),
                 4 | 5 => Step::Read(n),
                 6 => Step::ReadByIndex(n),
                 _ => Step::ReadRange(n, n + 2),
-            }
-        });
-        let mut steps: Vec<Step> = steps.collect();
-        if !chance.random_ratio(1, DISORDERLY) {
+            });
+        }
+
+        if !rng.random_ratio(1, DISORDERLY) {
             steps.sort_by_key(Step::first_list);
         }
         steps
@@ -161,6 +162,7 @@ async fn run_step(
 ) -> Result<(), Error> {
     let list =
         |rows: &[tokio_postgres::Row]| rows.first().map_or(Ok(Vec::new()), |row| Ok(parse_list(row.try_get(0)?)));
+
     match *step {
         Step::Append(n, value) => {
             attempt.operations.push(Operation::Append(n as u64, value));
@@ -229,15 +231,16 @@ impl Load for Append {
         vec![format!("ALTER TABLE {} SPLIT AT VALUES {}", self.table.name, borders.join(", "))]
     }
 
-    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let steps = if self.beside_glances { self.choose_glance_steps(chance) } else { self.choose_steps(chance) };
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        let steps = if self.beside_glances { self.choose_glance_steps(rng) } else { self.choose_steps(rng) };
         if let [step] = &steps[..]
-            && (self.beside_glances || chance.random_bool(0.5))
+            && (self.beside_glances || rng.random_bool(0.5))
         {
             return run_step(self.table, attempt, step, true).await;
         }
+
         let writes = steps.iter().any(|step| matches!(step, Step::Append(..)));
-        attempt.begin(!writes && chance.random_bool(0.5)).await?;
+        attempt.begin(!writes && rng.random_bool(0.5)).await?;
         for step in &steps {
             run_step(self.table, attempt, step, false).await?;
         }

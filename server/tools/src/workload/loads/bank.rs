@@ -24,29 +24,28 @@ const RECORD: &str = "INSERT INTO workload_transfers (id, source, target, amount
 pub(super) struct Bank(AtomicU64);
 
 impl Bank {
-    async fn transfer(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let from = chance.random_range(0..ACCOUNTS.count);
-        let to = (from + chance.random_range(1..ACCOUNTS.count)) % ACCOUNTS.count;
-        let transfer = Transfer {
-            id: self.0.fetch_add(1, Ordering::Relaxed),
-            from,
-            to,
-            amount: chance.random_range(1..=AMOUNT_MAX),
-        };
+    async fn transfer(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        let from = rng.random_range(0..ACCOUNTS.count);
+        let to = (from + rng.random_range(1..ACCOUNTS.count)) % ACCOUNTS.count;
+        let transfer =
+            Transfer { id: self.0.fetch_add(1, Ordering::Relaxed), from, to, amount: rng.random_range(1..=AMOUNT_MAX) };
         attempt.operations.push(Operation::Transfer(transfer));
-        let id = transfer.id as i64;
+
+        attempt.begin(false).await?;
         let source = from as i64;
         let target = to as i64;
-        attempt.begin(false).await?;
         let mut halves = [(TAKE, source), (GIVE, target)];
-        if !chance.random_ratio(1, DISORDERLY) {
+        if !rng.random_ratio(1, DISORDERLY) {
             halves.sort_by_key(|&(_, account)| account);
         }
         for (half, account) in halves {
             attempt.query(half, &[&account, &transfer.amount]).await?;
         }
+
+        let id = transfer.id as i64;
         attempt.query(RECORD, &[&id, &source, &target, &transfer.amount]).await?;
-        if chance.random_ratio(1, 20) { attempt.rollback().await } else { attempt.commit().await }
+
+        if rng.random_ratio(1, 20) { attempt.rollback().await } else { attempt.commit().await }
     }
 }
 
@@ -77,11 +76,12 @@ impl Load for Bank {
         Some(ACCOUNTS)
     }
 
-    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        if !chance.random_ratio(1, 5) {
-            return self.transfer(attempt, chance).await;
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        if !rng.random_ratio(1, 5) {
+            return self.transfer(attempt, rng).await;
         }
-        let rows = if chance.random_bool(0.5) {
+
+        let rows = if rng.random_bool(0.5) {
             attempt.run_autocommit(BALANCES, &[]).await?
         } else {
             attempt.begin(true).await?;
@@ -95,6 +95,7 @@ impl Load for Bank {
 
     async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         attempt.begin_snapshot().await?;
+
         let mut ledger = Vec::new();
         for row in attempt.query(LEDGER, &[]).await? {
             let number = |at: usize| row.try_get::<_, i64>(at);
@@ -105,6 +106,7 @@ impl Load for Bank {
             ledger.push(Transfer { id: id as u64, from: from as u64, to: to as u64, amount });
         }
         attempt.operations.push(Operation::Ledger(ledger));
+
         let rows = attempt.query(BALANCES, &[]).await?;
         attempt.operations.push(balances_operation(&rows)?);
         attempt.commit().await

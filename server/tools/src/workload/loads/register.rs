@@ -42,23 +42,26 @@ impl Load for Register {
         vec!["ALTER TABLE workload_register SPLIT AT VALUES (2), (4), (6)".into()]
     }
 
-    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let k = chance.random_range(0..REGISTERS);
-        let in_transaction = chance.random_ratio(1, 4);
-        if chance.random_bool(0.5) {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        let k = rng.random_range(0..REGISTERS);
+        let in_transaction = rng.random_ratio(1, 4);
+
+        if rng.random_bool(0.5) {
             let value = self.0.fetch_add(1, Ordering::Relaxed) as i64 + 1;
-            let write = if k < REGISTERS / 2 && chance.random_bool(0.5) { UPDATE } else { WRITE };
+            let write = if k < REGISTERS / 2 && rng.random_bool(0.5) { UPDATE } else { WRITE };
             attempt.operations.push(Operation::Write(k as u64, value as u64));
             if !in_transaction {
                 attempt.run_autocommit(write, &[&k, &value]).await?;
                 return Ok(());
             }
+
             attempt.begin(false).await?;
             attempt.query(write, &[&k, &value]).await?;
             return attempt.commit().await;
         }
+
         let rows = if in_transaction {
-            attempt.begin(chance.random_bool(0.5)).await?;
+            attempt.begin(rng.random_bool(0.5)).await?;
             let rows = attempt.query(READ, &[&k]).await?;
             attempt.commit().await?;
             rows

@@ -39,21 +39,24 @@ impl Load for Unique {
         ]
     }
 
-    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let (id, value) = self.next_insert(chance);
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        let (id, value) = self.next_insert(rng);
         attempt.operations.push(Operation::Insert(value as u64));
-        if chance.random_bool(0.5) {
+        if rng.random_bool(0.5) {
             attempt.run_autocommit(INSERT, &[&id, &value]).await?;
             return Ok(());
         }
+
         attempt.begin(false).await?;
         attempt.query(INSERT, &[&id, &value]).await?;
-        let (id, other) = self.next_insert(chance);
+
+        let (id, other) = self.next_insert(rng);
         if other != value {
             attempt.operations.push(Operation::Insert(other as u64));
             attempt.query(INSERT, &[&id, &other]).await?;
         }
-        if chance.random_ratio(1, 10) { attempt.rollback().await } else { attempt.commit().await }
+
+        if rng.random_ratio(1, 10) { attempt.rollback().await } else { attempt.commit().await }
     }
 
     async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {

@@ -35,8 +35,8 @@ impl Load for WriteSkew {
         vec!["ALTER TABLE workload_on_call SPLIT AT VALUES (0, 1), (2, 0), (3, 1)".into()]
     }
 
-    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let pair = chance.random_range(0..PAIRS);
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, rng: &mut ChaCha8Rng) -> Result<(), Error> {
+        let pair = rng.random_range(0..PAIRS);
         attempt.begin(false).await?;
         let mut on = [false, false];
         for row in attempt.query(LOOK, &[&pair]).await? {
@@ -44,16 +44,18 @@ impl Load for WriteSkew {
             on[usize::from(who == 1)] = row.try_get(1)?;
         }
         attempt.operations.push(Operation::Pair(pair as u64, on));
-        let mut set: Vec<(i64, bool)> = Vec::new();
+
+        let mut updates: Vec<(i64, bool)> = Vec::new();
         match on {
-            [true, true] => set.push((chance.random_range(0..2), false)),
-            [false, true] => set.push((0, true)),
-            [true, false] => set.push((1, true)),
+            [true, true] => updates.push((rng.random_range(0..2), false)),
+            [false, true] => updates.push((0, true)),
+            [true, false] => updates.push((1, true)),
             // Neither member is on call, which is the write-skew anomaly. The checker will find it in the history, so
             // only repair the pair here.
-            [false, false] => set.extend([(0, true), (1, true)]),
+            [false, false] => updates.extend([(0, true), (1, true)]),
         }
-        for (who, is_on) in set {
+
+        for (who, is_on) in updates {
             attempt.operations.push(Operation::OnCall(pair as u64, who as u8, is_on));
             attempt.query(SET, &[&pair, &who, &is_on]).await?;
         }

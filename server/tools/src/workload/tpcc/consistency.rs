@@ -134,6 +134,7 @@ fn row_count_check(size: Scale) -> Condition {
         ("district", warehouses * districts),
         ("customer", warehouses * districts * customers),
     ];
+
     let counts = tables
         .map(|(table, rows)| format!("SELECT 'tpcc_{table}' AS name, count(*) <> {rows} AS differs FROM tpcc_{table}"));
     let violations = format!("({}) t WHERE differs", counts.join(" UNION ALL "));
@@ -144,6 +145,7 @@ fn row_count_check(size: Scale) -> Condition {
 pub(super) async fn check(session: &Session) -> anyhow::Result<()> {
     session.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
     let size = Scale::read(session).await?;
+
     let mut violated = 0;
     let conditions = conditions_1_to_7().into_iter().chain(conditions_8_to_12(size)).chain([row_count_check(size)]);
     for Condition { name, key_columns: key, violations_sql: violations } in conditions {
@@ -157,6 +159,7 @@ pub(super) async fn check(session: &Session) -> anyhow::Result<()> {
             }
         }
     }
+
     session.batch_execute("COMMIT").await?;
     ensure!(violated == 0, "the database is not consistent: {violated} conditions are violated");
     Ok(())

@@ -53,12 +53,14 @@ fn decode(mut raw: &[u8]) -> Option<Cents> {
     let weight = raw.try_get_i16().ok()?;
     let sign = raw.try_get_u16().ok()?;
     let _scale = raw.try_get_u16().ok()?;
+
     let mut ten_thousandths = 0_u64;
     for at in 0..digits {
         let power = u32::try_from(i32::from(weight) + 1 - i32::from(at)).ok()?;
         let value = BASE.checked_pow(power)?.checked_mul(raw.try_get_u16().ok()?.into())?;
         ten_thousandths = ten_thousandths.checked_add(value)?;
     }
+
     (sign == 0 && ten_thousandths.is_multiple_of(CENT)).then_some(Cents(ten_thousandths / CENT))
 }
 

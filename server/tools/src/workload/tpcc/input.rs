@@ -130,10 +130,12 @@ impl InputGenerator {
                 quantity: self.random.uniform(1..=10),
             })
             .collect();
+
         let has_unused_item = self.random.chance(1);
         if has_unused_item {
             lines[0].item = self.size.items + 1;
         }
+
         lines.sort();
         NewOrder { district, customer: self.customer_id(), lines, has_unused_item }
     }
@@ -179,9 +181,10 @@ mod tests {
         let mut generator = InputGenerator::new(Scale { warehouses: 3, items: 100_000, customers: 3_000 }, 1, 2);
         let inputs: Vec<_> = (0..40_000).map(|_| generator.next_input()).collect();
         let near = |description: &str, cases: Vec<bool>, percent: f64, tolerance: f64| {
-            let found = 100.0 * cases.iter().filter(|case| **case).count() as f64 / cases.len() as f64;
-            assert!((found - percent).abs() < tolerance, "{description}: {found} %");
+            let share = 100.0 * cases.iter().filter(|case| **case).count() as f64 / cases.len() as f64;
+            assert!((share - percent).abs() < tolerance, "{description}: {share} %");
         };
+
         let others = [TransactionKind::OrderStatus, TransactionKind::Delivery, TransactionKind::StockLevel]
             .map(|kind| (kind, 4.0));
         for (kind, percent) in
@@ -189,6 +192,7 @@ mod tests {
         {
             near(kind.name(), inputs.iter().map(|input| input.kind() == kind).collect(), percent, 0.7);
         }
+
         let mut orders = Vec::new();
         let mut payers = Vec::new();
         for input in &inputs {
@@ -198,6 +202,7 @@ mod tests {
                 _ => {}
             }
         }
+
         near("rollbacks", orders.iter().map(|order| order.lines.last().unwrap().item > 100_000).collect(), 1.0, 0.25);
         near(
             "remote lines",

@@ -160,6 +160,7 @@ async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
     let Scale { warehouses, items, customers } = options.size;
     let now: String = session.query_uncached("SELECT localtimestamp::text").await?.try_get(0)?;
     let population = Population { size: options.size, seed: options.seed, now: &now };
+
     let names = schema::TABLES.map(|table| table.name).join(", ");
     execute(&format!("DROP TABLE IF EXISTS tpcc_size, {names}")).await?;
     for table in &schema::TABLES {
@@ -167,6 +168,7 @@ async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
         let rows = session.copy_in(table.name, (table.rows)(population)).await;
         println!("{}: {} rows", table.name, rows.with_context(|| format!("loading {}", table.name))?);
     }
+
     for statement in schema::INDEXES.into_iter().chain(schema::FOREIGN_KEYS) {
         execute(statement).await?;
     }
@@ -175,33 +177,41 @@ async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
             execute(&statement).await?;
         }
     }
+
     for table in &schema::TABLES {
         execute(&format!("ANALYZE {}", table.name)).await?;
     }
+
     execute("CREATE TABLE tpcc_size (warehouses int NOT NULL, items int NOT NULL, customers int NOT NULL)").await?;
     execute(&format!("INSERT INTO tpcc_size VALUES ({warehouses}, {items}, {customers})")).await
 }
 
-async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<()> {
-    let size = Scale::read(&drive.connect_any().await?).await?;
-    let orders_before = sum_next_order_ids(drive).await?;
+async fn run_terminals(driver: &Driver, options: &RunOptions) -> anyhow::Result<()> {
+    let size = Scale::read(&driver.connect_any().await?).await?;
+    let orders_before = sum_next_order_ids(driver).await?;
+
     let pace =
         LoadOptions { sessions: options.sessions, duration: options.duration, rate: options.rate, seed: options.seed };
-    let began = drive.elapsed();
-    let report = Mutex::new(Report::new(began));
-    let until = began + options.duration;
+    let started_at = driver.elapsed();
+    let report = Mutex::new(Report::new(started_at));
+    let until = started_at + options.duration;
     let terminals = (0..options.sessions)
-        .map(|terminal_number| Terminal::new(drive, &report, options, until, terminal_number).run(size, &pace));
+        .map(|terminal_number| Terminal::new(driver, &report, options, until, terminal_number).run(size, &pace));
     try_join_all(terminals).await?;
+
     let report = report.into_inner();
-    print!("{}", report.render(drive.elapsed(), options.output, options.statements));
+    print!("{}", report.render(driver.elapsed(), options.output, options.statements));
     ensure!(report.completed_total() > 0, "no transaction was completed");
+
     // The database must have at least as many new orders as were acknowledged. It may have more, from commits with an
     // unknown outcome or from other runs.
     let acknowledged = report.committed_orders();
-    let found = sum_next_order_ids(drive).await? - orders_before;
-    let is_kept = u64::try_from(found).is_ok_and(|found| found >= acknowledged);
-    ensure!(is_kept, "orders are lost: {acknowledged} were acknowledged, and the districts count {found} new ones");
+    let new_orders = sum_next_order_ids(driver).await? - orders_before;
+    let is_kept = u64::try_from(new_orders).is_ok_and(|new_orders| new_orders >= acknowledged);
+    ensure!(
+        is_kept,
+        "orders are lost: {acknowledged} were acknowledged, and the districts count {new_orders} new ones"
+    );
     Ok(())
 }
 

@@ -187,6 +187,7 @@ mod tests {
         let column = |rows: Rows<'_>, at: usize| -> Vec<String> {
             rows.take(3_000).map(|row| row.split('\t').nth(at).unwrap().to_owned()).collect()
         };
+
         assert!(warehouses(population).all(|row| row.ends_with("\t300000.00")));
         assert!(districts(population).all(|row| row.ends_with("\t30000.00\t3001")));
         assert_eq!(new_orders(population).count(), 9_000);

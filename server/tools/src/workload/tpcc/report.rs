@@ -119,6 +119,7 @@ impl Report {
         let statements = self.statements.iter().map(|(name, histogram)| histogram.row(name));
         let completed = self.completed_total();
         let Report { rollbacks, retries, unknown_commits: unknown, .. } = self;
+
         if output == Output::Json {
             let object = |row: Vec<Value>| COLUMNS.map(String::from).into_iter().zip(row).collect::<Map<_, _>>();
             let report = json!({
@@ -129,8 +130,12 @@ impl Report {
             });
             return format!("{report:#}\n");
         }
+
         let mut table = Table::new(&COLUMNS);
-        transactions.chain(statements.filter(|_| with_statements)).for_each(|row| table.row(row));
+        for row in transactions.chain(statements.filter(|_| with_statements)) {
+            table.row(row);
+        }
+
         let errors: Vec<_> = self.errors.iter().map(|(message, count)| format!("  {count} × {message}\n")).collect();
         format!(
             "{}{tpmc:.0} tpmC: {completed} transactions in {seconds:.1} s, {rollbacks} of them rolled back as planned; \
@@ -154,14 +159,15 @@ mod tests {
             report.record_transaction(TransactionKind::NewOrder, completion, began, began + Duration::from_millis(ms));
         }
         report.record_transaction(TransactionKind::Payment, Completion::Commit, began, began + Duration::from_secs(1));
+
         let json: Value = serde_json::from_str(&report.render(Duration::from_secs(35), Output::Json, false)).unwrap();
         assert_eq!((&json["tpmc"], &json["longest_pause_seconds"]), (&json!(200.0), &json!(29.0)));
         assert_eq!(report.committed_orders(), 99);
         for (column, exact) in
             [("mean_ms", 50.5), ("p50_ms", 50.0), ("p90_ms", 90.0), ("p99_ms", 99.0), ("max_ms", 100.0)]
         {
-            let found = json["transactions"][0][column].as_f64().unwrap();
-            assert!((exact * 0.984..=exact).contains(&found), "{column}: {found}");
+            let reported = json["transactions"][0][column].as_f64().unwrap();
+            assert!((exact * 0.984..=exact).contains(&reported), "{column}: {reported}");
         }
     }
 }

@@ -53,20 +53,20 @@ pub(super) struct Terminal<'a> {
 
 impl<'a> Terminal<'a> {
     pub(super) fn new(
-        drive: &'a Driver,
+        driver: &'a Driver,
         report: &'a Mutex<Report>,
         options: &'a RunOptions,
-        until: Duration,
+        deadline: Duration,
         terminal_number: u64,
     ) -> Terminal<'a> {
         Terminal {
-            driver: drive,
+            driver,
             report,
             options,
-            deadline: until,
+            deadline,
             number: terminal_number,
             server_index: terminal_number as usize,
-            sessions: (0..drive.server_count()).map(|_| None).collect(),
+            sessions: (0..driver.server_count()).map(|_| None).collect(),
         }
     }
 
@@ -80,10 +80,12 @@ impl<'a> Terminal<'a> {
             if self.options.think_times {
                 self.wait(keying).await;
             }
+
             if self.options.random_server {
                 self.server_index = inputs.random.0.random_range(0..self.sessions.len());
             }
             self.run_with_retries(inputs.warehouse, &input).await?;
+
             if self.options.think_times {
                 let exponential = -inputs.random.0.random::<f64>().ln();
                 self.wait(mean_thinking * exponential.clamp(0.0, THINK_TIME_MAX)).await;
@@ -142,11 +144,10 @@ impl<'a> Terminal<'a> {
 
     /// Makes one attempt at a transaction. Keeps the session if it is still usable, otherwise moves to the next server.
     async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptOutcome> {
-        let drive = self.driver;
+        let driver = self.driver;
         let report = self.report;
-        let mut transaction =
-            Transaction { attempt: TransactionAttempt::new(&session), driver: drive, report, warehouse };
-        let error = match timeout(drive.timeout, transaction.run(input)).await {
+        let mut transaction = Transaction { attempt: TransactionAttempt::new(&session), driver, report, warehouse };
+        let error = match timeout(driver.timeout, transaction.run(input)).await {
             Ok(Ok(completion)) => {
                 *self.current_session() = Some(session);
                 return Ok(AttemptOutcome::Complete(completion));
@@ -155,6 +156,7 @@ impl<'a> Terminal<'a> {
             Ok(Err(Failure::Server(error))) => Some(error),
             Err(_) => None,
         };
+
         let outcome = transaction.attempt.outcome(error.as_ref());
         let refusal = error.as_ref().and_then(|error| error.as_db_error());
         let is_of = |class: &str| refusal.is_some_and(|refusal| refusal.code().code().starts_with(class));
@@ -162,10 +164,11 @@ impl<'a> Terminal<'a> {
             bail!("{}: {} {refusal}", input.kind().name(), refusal.code().code());
         }
         report.lock().record_error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), error_summary));
+
         let is_retried = outcome == Outcome::Fail;
         if is_retried
             && is_of(CONFLICT)
-            && matches!(timeout(drive.timeout, session.batch_execute("ROLLBACK")).await, Ok(Ok(())))
+            && matches!(timeout(driver.timeout, session.batch_execute("ROLLBACK")).await, Ok(Ok(())))
         {
             *self.current_session() = Some(session);
         } else {

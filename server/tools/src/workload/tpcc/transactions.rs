@@ -154,6 +154,7 @@ impl Transaction<'_> {
         let began = self.driver.elapsed();
         self.attempt.begin(read_only).await.map_err(Failure::Server)?;
         self.report.lock().record_statement("begin", self.driver.elapsed() - began);
+
         let commit = match input {
             Input::NewOrder(order) => {
                 if self.new_order(order).await? == Completion::Rollback {
@@ -171,6 +172,7 @@ impl Transaction<'_> {
                 self.stock_level(*district, *threshold).await.map(|()| "stock-level: commit")?
             }
         };
+
         let began = self.driver.elapsed();
         self.attempt.commit().await.map_err(Failure::Server)?;
         self.report.lock().record_statement(commit, self.driver.elapsed() - began);
@@ -198,21 +200,25 @@ impl Transaction<'_> {
         self.query_one(WAREHOUSE_TAX, &[w]).await?;
         let id: i32 = column(&self.query_one(NEXT_ORDER_ID, &[w, d]).await?, 0)?;
         self.query_one(CUSTOMER_DISCOUNT, &[w, d, &order.customer]).await?;
+
         let all_local = i32::from(order.lines.iter().all(|line| line.supply_warehouse == *w));
         self.query(INSERT_ORDER, &[w, d, &id, &order.customer, &(order.lines.len() as i32), &all_local]).await?;
         self.query(INSERT_NEW_ORDER, &[w, d, &id]).await?;
-        for (at, OrderLine { item, supply_warehouse: supplier, quantity }) in order.lines.iter().enumerate() {
+
+        for (index, OrderLine { item, supply_warehouse: supplier, quantity }) in order.lines.iter().enumerate() {
             let price: Cents = match self.query(ITEM, &[item]).await?.first() {
                 Some(row) => column(row, 0)?,
-                None if order.has_unused_item && at + 1 == order.lines.len() => return Ok(Completion::Rollback),
+                None if order.has_unused_item && index + 1 == order.lines.len() => return Ok(Completion::Rollback),
                 None => return Err(Failure::WrongAnswer(format!("item {item} is missing"))),
             };
+
             let stock = self.query_one(TAKE_STOCK, &[supplier, item, quantity, &i32::from(supplier != w)]).await?;
             let info: &str = column(&stock, *d as usize - 1)?;
-            let number = at as i32 + 1;
+            let number = index as i32 + 1;
             let amount = Cents(price.0 * *quantity as u64);
             self.query(INSERT_LINE, &[w, d, &id, &number, item, supplier, quantity, &amount, &info]).await?;
         }
+
         Ok(Completion::Commit)
     }
 
@@ -234,13 +240,16 @@ impl Transaction<'_> {
         let d = &district;
         let c_w = &customer.warehouse;
         let c_d = &customer.district;
+
         let warehouse_name: String = column(&self.query_one(PAY_WAREHOUSE, &[w, &amount]).await?, 0)?;
         let district_name: String = column(&self.query_one(PAY_DISTRICT, &[w, d, &amount]).await?, 0)?;
+
         let id = self.customer_id(customer).await?;
         let credit: String = column(&self.query_one(PAY_CUSTOMER, &[c_w, c_d, &id, &amount]).await?, 0)?;
         if credit == "BC" {
             self.query_one(NOTE_BAD_CREDIT, &[c_w, c_d, &id, &format!("{id} {c_d} {c_w} {d} {w} {amount} ")]).await?;
         }
+
         let data = format!("{warehouse_name}    {district_name}");
         self.query(INSERT_HISTORY, &[c_w, c_d, &id, w, d, &amount, &data]).await.map(drop)
     }
@@ -267,6 +276,7 @@ impl Transaction<'_> {
             let order: i32 = column(&oldest, 0)?;
             self.query(DELETE_NEW_ORDER, &[w, &d, &order]).await?;
             let customer: i32 = column(&self.query_one(SET_CARRIER, &[w, &d, &order, &carrier]).await?, 0)?;
+
             let mut total = Cents(0);
             for line in self.query(DELIVER_LINES, &[w, &d, &order]).await? {
                 total.0 = total.0.saturating_add(column::<Cents>(&line, 0)?.0);
