@@ -24,10 +24,14 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
             locks.lock_by_name(&create.table, mode);
         }
         Ddl::Truncate(truncate) => {
-            truncate.tables.iter().for_each(|target| locks.lock_for_truncate(target, truncate.cascade));
-            for sequence in catalog.sequences().filter(|_| truncate.restart_identity) {
-                if sequence.owner.is_some_and(|owner| locks.locks.contains(&(owner.table, Mode::AccessExclusive))) {
-                    locks.lock_sequence(sequence, Mode::AccessExclusive);
+            for target in &truncate.tables {
+                locks.lock_for_truncate(target, truncate.cascade);
+            }
+            if truncate.restart_identity {
+                for sequence in catalog.sequences() {
+                    if sequence.owner.is_some_and(|owner| locks.locks.contains(&(owner.table, Mode::AccessExclusive))) {
+                        locks.lock_sequence(sequence, Mode::AccessExclusive);
+                    }
                 }
             }
         }
@@ -51,12 +55,14 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
         return None;
     };
     let table = alter_table::table(catalog, alter)?;
+
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     // Keys under a nondeterministic collation do not contain their texts.
     let merges =
         table.key.iter().any(|at| table.columns[*at].collator.is_some_and(|collator| !collator.is_deterministic()));
     let keeps_keys = !merges && ((is_cast && collation.is_none()) || !table.key.contains(&table.position(name)?));
+
     // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
     // a session for its evaluation.
     let is_checked =
@@ -76,11 +82,13 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     if let Some(alter) = crate::object::stored_type::AlterStoredType::of(sql) {
         return alter.locks(catalog);
     }
+
     let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
     if let Some(view) = parsed.altered_relation().and_then(|(schema, name)| catalog.view(schema.as_deref(), &name)) {
-        let is_owner = Securable::object(view).is_some_and(|found| catalog.check_owner(&found).is_ok());
+        let is_owner = Securable::object(view).is_some_and(|securable| catalog.check_owner(&securable).is_ok());
         return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
     }
+
     let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
     // Take no lock for a user without the privilege; the statement reports the error later.
     let is_allowed = |table: &&Table| {
@@ -175,7 +183,10 @@ impl<'a> LockCollector<'a> {
         let Ok(closure) = DropClosure::of(catalog, &request.named) else { return };
         for address in request.named.iter().copied().chain(closure.addresses().rev()) {
             let Some(entity) = catalog.entity(address) else { continue };
-            entity.table().into_iter().for_each(|table| self.add(table.id, Mode::AccessExclusive));
+            if let Some(table) = entity.table() {
+                self.add(table.id, Mode::AccessExclusive);
+            }
+
             match entity {
                 Entity::Table(table) => {
                     for parent in table.family.parents.iter().filter_map(|id| catalog.by_id(*id)) {
@@ -189,16 +200,16 @@ impl<'a> LockCollector<'a> {
                     self.lock_row_type_users(table.id);
                 }
                 Entity::Constraint(table, name) => {
-                    let keys = table.foreign_keys.iter().filter(|key| key.name == name);
-                    keys.for_each(|key| self.lock_with_partitions(key.parent, Mode::AccessExclusive));
+                    for key in table.foreign_keys.iter().filter(|key| key.name == name) {
+                        self.lock_with_partitions(key.parent, Mode::AccessExclusive);
+                    }
                 }
                 Entity::Sequence(sequence) => self.lock_sequence(sequence, Mode::AccessExclusive),
                 Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
                 Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
-                    object
-                        .rule_of
-                        .into_iter()
-                        .for_each(|table| self.lock_with_partitions(table, Mode::ShareRowExclusive));
+                    if let Some(table) = object.rule_of {
+                        self.lock_with_partitions(table, Mode::ShareRowExclusive);
+                    }
                 }
                 _ => {}
             }
@@ -220,14 +231,20 @@ impl<'a> LockCollector<'a> {
 
     fn lock_for_truncate(&mut self, target: &TableTarget, cascade: bool) {
         let Ok(table) = self.catalog.relation(&target.name) else { return };
-        let mut reached = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
-        reached.iter().for_each(|member| self.add(member.id, Mode::AccessExclusive));
+        let mut tables = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
+        for member in &tables {
+            self.add(member.id, Mode::AccessExclusive);
+        }
+        if !cascade {
+            return;
+        }
+
         let mut at = 0;
-        while let Some(table) = reached.get(at).copied().filter(|_| cascade) {
+        while let Some(table) = tables.get(at).copied() {
             at += 1;
             for child in table.family.referrers.iter().filter_map(|id| self.catalog.by_id(*id)) {
-                if !reached.iter().any(|candidate| candidate.id == child.id) {
-                    reached.push(child);
+                if !tables.iter().any(|candidate| candidate.id == child.id) {
+                    tables.push(child);
                     self.add(child.id, Mode::AccessExclusive);
                 }
             }
@@ -238,17 +255,25 @@ impl<'a> LockCollector<'a> {
         let Some(table) = alter_table::table(self.catalog, alter) else {
             return self.lock_sequence_by_name(&alter.name, Mode::AccessExclusive);
         };
+
         // Lock the table in the strongest mode that any subcommand needs. Upgrading the lock later could deadlock.
         let mode = |action| alter_lock_mode(action, table.name != alter.name.name);
-        alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
-        let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
-        of_children.into_iter().for_each(|mode| self.lock_with_descendants(table.id, mode));
+        if let Some(strongest) = alter.actions.iter().filter_map(mode).max() {
+            self.add(table.id, strongest);
+        }
+        if let Some(strongest) = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max() {
+            self.lock_with_descendants(table.id, strongest);
+        }
+
         let reshapes =
             |action: &AlterAction| matches!(action, AlterAction::AddColumn { .. } | AlterAction::DropColumn { .. });
         if alter.actions.iter().any(reshapes) {
             self.lock_row_type_users(table.id);
         }
-        alter.actions.iter().for_each(|action| self.lock_for_subcommand(table, action));
+
+        for action in &alter.actions {
+            self.lock_for_subcommand(table, action);
+        }
     }
 
     /// Locks the other tables and the sequences that a subcommand of ALTER TABLE on `table` affects.
@@ -259,14 +284,17 @@ impl<'a> LockCollector<'a> {
         if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
             self.lock_referencing_tables(table);
         }
+
         match action {
             AlterAction::ValidateConstraint(name) => {
-                let key = table.foreign_keys.iter().find(|key| key.name == *name);
-                key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
+                if let Some(key) = table.foreign_keys.iter().find(|key| key.name == *name) {
+                    self.lock_with_partitions(key.parent, Mode::RowShare);
+                }
             }
             AlterAction::AlterConstraint(name, change) if change.enforced.is_some() => {
-                let key = table.foreign_keys.iter().find(|key| key.name == *name);
-                key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
+                if let Some(key) = table.foreign_keys.iter().find(|key| key.name == *name) {
+                    self.lock_with_partitions(key.parent, Mode::ShareRowExclusive);
+                }
             }
             AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
                 alter::dropped_by(table, action).iter().for_each(|request| self.lock_for_drop(request))
@@ -276,7 +304,9 @@ impl<'a> LockCollector<'a> {
                 let catalog = self.catalog;
                 let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
                 let chain = Vec::from_iter(partition.into_iter().flat_map(|partition| catalog.upwards(partition.id)));
-                chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
+                for member in chain.into_iter().rev() {
+                    self.add(member.id, Mode::ShareUpdateExclusive);
+                }
             }
             AlterAction::AlterColumn(name, change) => {
                 let mode = match change {
@@ -293,13 +323,16 @@ impl<'a> LockCollector<'a> {
                 self.lock_for_new_partition(table);
                 self.lock_by_name(partition, Mode::AccessExclusive);
                 let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
-                Vec::from_iter(referrers.copied())
-                    .into_iter()
-                    .for_each(|child| self.add(child, Mode::ShareRowExclusive));
+                let referrers = Vec::from_iter(referrers.copied());
+                for child in referrers {
+                    self.add(child, Mode::ShareRowExclusive);
+                }
             }
             AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
                 self.lock_by_name(partition, Mode::ShareUpdateExclusive);
-                table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
+                for child in &table.family.referrers {
+                    self.add(*child, Mode::Share);
+                }
             }
             AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
                 self.lock_by_name(partition, Mode::AccessExclusive);

@@ -51,6 +51,7 @@ impl DdlSavepoint {
         if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, pending))) {
             return Ok(last.clone());
         }
+
         let snapshot = if pending.unpublished.is_empty() { None } else { Some(gateway.client().begin().await?) };
         Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
     }
@@ -68,11 +69,14 @@ impl DdlSavepoint {
         let (Some(saved), Some(now)) = (&self.pending, now) else { return Ok((None, Vec::new())) };
         let mut restored = PendingDdl::clone(saved);
         restored.write_batch_counts = now.write_batch_counts.clone();
+
         let mut moves = Vec::new();
         for from in saved.storage_written_since(now) {
             let to = gateway.new_ids(1).await?;
+            // The cleanup record precedes the copy, so that a crash cannot leak the copied keys.
             gateway.note_garbage(garbage::Garbage::Storage(to)).await?;
             moves.push((from, to));
+
             if let Some(snapshot) = &self.snapshot
                 && let Err(error) = copy_table_storage(gateway, snapshot, (from, to)).await
             {
@@ -97,15 +101,16 @@ pub fn replace_key_prefix(key: &[u8], (from, to): StorageMove) -> Option<Bytes> 
 }
 
 /// Copies a table's rows and index entries, as `snapshot` sees them, to a new key prefix (storage id).
-async fn copy_table_storage(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
-    let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(way.0), ..Default::default() });
+async fn copy_table_storage(gateway: &Gateway, snapshot: &Txn, storage_move: StorageMove) -> SqlResult<()> {
+    let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(storage_move.0), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         if page.rows.is_empty() {
             continue;
         }
+
         let txn = gateway.client().begin().await?;
         for (key, value) in page.rows {
-            let key = replace_key_prefix(&key, way)
+            let key = replace_key_prefix(&key, storage_move)
                 .ok_or_else(|| SqlError::internal("a scan gave a key of another table"))?;
             txn.put(key, value)?;
         }

@@ -23,9 +23,11 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
             parse(&text, catalog)?
         }
     };
+
     if let Some(pg_type) = crate::table::row_type::load(oid, catalog)? {
         return Ok(ColumnType { pg_type, type_mod });
     }
+
     let is_type = |id| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
     let pg_type = PgType::from_oid(oid).filter(|_| pg::oids::object_of(oid).is_none_or(is_type));
     let pg_type =

@@ -32,6 +32,7 @@ fn check_type_name(before: &CatalogSnapshot, catalog: &CatalogSnapshot, table: &
     {
         return Ok(());
     }
+
     let error =
         |place: &str| SqlError::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists{place}"));
     Err(match old {
@@ -50,12 +51,14 @@ pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     if (&now.schema, &now.name) == (&before.schema, &before.name) && columns(&now) == columns(before) && keeps_names {
         return Ok(());
     }
+
     // A new column leaves the expressions of tables as they are.
     let mut dependents = Dependents::objects_of(&pending.catalog, [before.id]);
     let has_new_column = now.columns.len() > before.columns.len();
     if has_new_column && dependents.objects.is_empty() {
         return Ok(());
     }
+
     let mut earlier = CatalogSnapshot::clone(&pending.catalog);
     earlier.put(Arc::clone(before));
     if !has_new_column {

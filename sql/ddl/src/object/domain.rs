@@ -53,15 +53,17 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 }
 
 /// Runs ALTER DOMAIN, adding its changes to `pending`. Returns the notice for the client, if any.
-pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
+pub async fn alter(scope: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let before = Arc::clone(&pending.catalog);
-    let notice = object::apply(pending, &alter.parsed, 0, place.session_snapshot)?.pop();
+    let notice = object::apply(pending, &alter.parsed, 0, scope.session_snapshot)?.pop();
+
     let Some(object) = find(&before, alter).filter(|_| alter.validates) else { return Ok(notice) };
     let old = before.definition_of(object.id)?;
     let new = pending.catalog.definition_of(object.id)?;
     let [Some(old), Some(new)] = [&old, &new].map(|definition| definition.first::<Type>()?.domain()) else {
         return Ok(notice);
     };
+
     let was_valid = |name: &str| old.constraints.iter().any(|other| other.name == name && other.is_validated);
     for constraint in
         new.constraints.iter().filter(|constraint| constraint.is_validated && !was_valid(&constraint.name))
@@ -69,7 +71,7 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
         for (table, at) in Vec::from_iter(columns(&before, object.id)) {
             let text = |check| define::condition_text(&before.shared(), new, check, &table.columns[at].name);
             let condition = constraint.check.as_ref().map(text).transpose()?;
-            check_rows(place, &before, table, at, object, condition).await?;
+            check_rows(scope, &before, table, at, object, condition).await?;
         }
     }
     Ok(notice)
@@ -77,7 +79,7 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
 
 /// Checks the values of a column against the condition of a constraint, or for NULL if there is none.
 async fn check_rows(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     catalog: &CatalogSnapshot,
     table: &Table,
     at: usize,
@@ -85,7 +87,7 @@ async fn check_rows(
     condition: Option<String>,
 ) -> SqlResult<()> {
     let column = &table.columns[at];
-    let (condition, state, found) = match condition {
+    let (condition, state, violation) = match condition {
         None => (format!("num_nulls({}) = 0", quoted(&column.name)), SqlState::NOT_NULL_VIOLATION, "null values"),
         Some(condition) => (condition, SqlState::CHECK_VIOLATION, "values that violate the new constraint"),
     };
@@ -94,11 +96,12 @@ async fn check_rows(
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let described = CheckDescriptor::unnamed(condition);
-    let check = Check::new(&catalog.saying(table, &described.expr), &described);
-    validate::check(place.gateway, place.transaction, table, &check).await.map_err(|error| match error.sqlstate {
+
+    let descriptor = CheckDescriptor::unnamed(condition);
+    let check = Check::new(&catalog.saying(table, &descriptor.expr), &descriptor);
+    validate::check(scope.gateway, scope.transaction, table, &check).await.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {
-            SqlError::new(state, format!("column \"{}\" of table \"{}\" contains {found}", column.name, table.name))
+            SqlError::new(state, format!("column \"{}\" of table \"{}\" contains {violation}", column.name, table.name))
         }
         _ => error,
     })

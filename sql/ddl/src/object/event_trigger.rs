@@ -23,24 +23,31 @@ pub async fn run(
 ) -> SqlResult<&'static str> {
     let catalog = Arc::clone(&pending.catalog);
     let name = &statement.name;
+
     if let EventTriggerAction::Create { event, tags, function } = &statement.action {
         if !catalog.is_superuser() {
             return Err(denied(format!("permission denied to create event trigger \"{name}\""))
                 .with_hint("Must be superuser to create an event trigger."));
         }
         check_name_unused(&catalog, Class::EventTrigger, name)?;
+
         let objects = vec![trigger_function(&catalog, function)?];
         let event = event.name().to_owned();
         let tags = tags.clone();
         let properties =
             Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
+
         let id = gateway.new_ids(1).await?;
         let object = ObjectDescriptor::with_properties(id, ObjectKind::EventTrigger, name.clone(), Some(properties));
         pending.put_object(Arc::new(ObjectDescriptor { objects, ..object }));
         return Ok(statement.tag());
     }
+
     let object = catalog.unqualified(Class::EventTrigger, name)?;
-    Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
+    if let Some(securable) = Securable::object(object) {
+        catalog.check_owner(&securable)?;
+    }
+
     let mut trigger = object.event_trigger().cloned().unwrap_or_default();
     let mut name = name.clone();
     match &statement.action {
@@ -52,6 +59,7 @@ pub async fn run(
             name.clone_from(new);
         }
     }
+
     pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::EventTrigger(trigger)) }));
     Ok(statement.tag())
 }
@@ -66,15 +74,12 @@ fn trigger_function(catalog: &Arc<CatalogSnapshot>, name: &[String]) -> SqlResul
     if catalog.object(id).is_some_and(|function| function.schema.starts_with(catalog::descriptor::TEMPORARY)) {
         return Err(SqlError::unsupported("an event trigger with a temporary function"));
     }
-    if catalog
-        .definition_of(id)?
-        .all::<pg::catalog::Function>()
-        .any(|function| function.result == pg::oid::EVENT_TRIGGER)
-    {
-        Ok(id)
-    } else {
-        Err(wrong_return_type_error(name))
+
+    let definition = catalog.definition_of(id)?;
+    if !definition.all::<pg::catalog::Function>().any(|function| function.result == pg::oid::EVENT_TRIGGER) {
+        return Err(wrong_return_type_error(name));
     }
+    Ok(id)
 }
 
 fn wrong_return_type_error(function: &[String]) -> SqlError {
@@ -89,6 +94,7 @@ pub fn functions(catalog: &CatalogSnapshot, event: DdlEvent, tag: &str) -> Vec<u
             && letters.contains(&trigger.enabled)
             && (trigger.tags.is_empty() || trigger.tags.iter().any(|listed| listed == tag))
     };
+
     let all = catalog.of_kind(ObjectKind::EventTrigger);
     let mut triggers = Vec::from_iter(all.filter(|object| object.event_trigger().is_some_and(fires)));
     triggers.sort_by(|one, other| one.name.cmp(&other.name));

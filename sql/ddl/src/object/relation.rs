@@ -19,14 +19,18 @@ pub(crate) fn settle(pending: &mut PendingDdl, definition: &Definition, replaces
     let Some((trigger, table)) = definition.first::<Trigger>().and_then(|row| Some((row, id_of(row.relation)?))) else {
         return Ok(());
     };
+
     let catalog = Arc::clone(&pending.catalog);
     let shared = catalog.shared();
     let partitions = Vec::from_iter(catalog.with_partitions(table).into_iter().skip(1));
     if replaces && trigger.has(Trigger::ROW) {
-        let own = partitions.iter().flat_map(|partition| shared.triggers(oid_of(partition.id)));
-        let namesakes = own.filter(|own| own.name == trigger.name && own.constraint.is_none());
-        namesakes.filter_map(|own| object_of(own.oid)).for_each(|id| pending.drop_object(id));
+        let triggers = partitions.iter().flat_map(|partition| shared.triggers(oid_of(partition.id)));
+        let namesakes = triggers.filter(|other| other.name == trigger.name && other.constraint.is_none());
+        for id in namesakes.filter_map(|namesake| object_of(namesake.oid)) {
+            pending.drop_object(id);
+        }
     }
+
     check_partitions(&pending.catalog, trigger, partitions.into_iter())
 }
 
@@ -37,7 +41,8 @@ fn check_partitions<'a>(
     mut partitions: impl Iterator<Item = &'a Table>,
 ) -> SqlResult<()> {
     let shared = catalog.shared();
-    let has_namesake = |table: &&Table| shared.triggers(oid_of(table.id)).iter().any(|own| own.name == trigger.name);
+    let has_namesake =
+        |table: &&Table| shared.triggers(oid_of(table.id)).iter().any(|other| other.name == trigger.name);
     let Some(partition) = partitions.find(has_namesake).filter(|_| trigger.has(Trigger::ROW)) else { return Ok(()) };
     let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, partition.name);
     Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))

@@ -18,10 +18,12 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
     let analysed = pending.catalog.shared();
     let old = &before.object(schema.id).ok_or_else(|| SqlError::internal("a renamed schema has gone"))?.name;
     let renamed = |name: &String| if name == old { schema.name.clone() } else { name.clone() };
+
     let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));
     members.extend(before.objects().filter(|object| object.schema == *old).map(|object| object.id));
     // A statement may also name the type of a column or of a function's result, which its descriptor does not list.
     let affected = catalog::dependency::with_users(members.iter().copied(), &before);
+
     let mut objects = vec![Arc::clone(schema)];
     for object in before.objects().filter(|object| object.id != schema.id) {
         let is_generated = object.is_bindable() || object.kind == ObjectKind::Collation;
@@ -32,8 +34,11 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
         };
         let path = object.path.iter().map(renamed).collect();
         let now = ObjectDescriptor { schema: renamed(&object.schema), path, version: object.version, ..now };
-        objects.extend((now != **object).then(|| Arc::new(ObjectDescriptor { version: object.version + 1, ..now })));
+        if now != **object {
+            objects.push(Arc::new(ObjectDescriptor { version: object.version + 1, ..now }));
+        }
     }
+
     for sequence in before.sequences().filter(|sequence| sequence.schema == *old) {
         let now =
             SequenceDescriptor { schema: schema.name.clone(), version: sequence.version + 1, ..(**sequence).clone() };
@@ -47,6 +52,7 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
             ..TableDescriptor::clone(table)
         }));
     }
+
     let lost = |error: SqlError| SqlError::unsupported("RENAME of this schema").with_detail(error.message.clone());
     let moved = Arc::clone(&pending.catalog);
     for table in
@@ -58,6 +64,9 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
             pending.put(Arc::new(TableDescriptor { version: table.version + 1, ..now }));
         }
     }
-    let mut changed = affected.into_iter().filter(|id| pending.catalog.object(*id).is_some());
-    changed.try_for_each(|id| pending.catalog.definition_of(id).map(drop).map_err(lost))
+
+    for id in affected.into_iter().filter(|id| pending.catalog.object(*id).is_some()) {
+        pending.catalog.definition_of(id).map_err(lost)?;
+    }
+    Ok(())
 }

@@ -31,12 +31,14 @@ pub async fn create(
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
+
     let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
     sequence.schema = schema;
     sequence.name = name.name.clone();
     if let Some(Some(column)) = &statement.options.owner {
         sequence.owner = Some(resolve_owned_by(&pending.catalog, column, &sequence.schema)?);
     }
+
     sequence.id = gateway.new_ids(1).await?;
     sequence.value_id = sequence.id;
     pending.create_sequence(Arc::new(sequence));
@@ -50,14 +52,15 @@ pub fn described(
     pg_type: PgType,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<SequenceDescriptor> {
-    let unlogged = options.unlogged;
     let pg_type = type_of(options, catalog)?.unwrap_or(pg_type);
-    let restart = options.restart.flatten();
     let increment = options.increment.unwrap_or(1);
     let (low, high) = type_bounds(pg_type);
     let (min, max) = if increment < 0 { (low, -1) } else { (1, high) };
     let min = options.min.flatten().unwrap_or(min);
     let max = options.max.flatten().unwrap_or(max);
+
+    let unlogged = options.unlogged;
+    let restart = options.restart.flatten();
     let options = Options {
         start: options.start.unwrap_or(if increment < 0 { max } else { min }),
         increment,
@@ -66,6 +69,7 @@ pub fn described(
         cache: options.cache.unwrap_or(1),
         cycle: options.cycle.unwrap_or(false),
     };
+
     let first = restart.unwrap_or(options.start);
     check_options(options, first, pg_type)?;
     Ok(SequenceDescriptor {
@@ -109,6 +113,7 @@ fn check_options(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> 
     if increment == 0 {
         return Err(invalid_option_error("INCREMENT must not be zero".into()));
     }
+
     let (low, high) = type_bounds(pg_type);
     for (name, value) in [("MAXVALUE", max), ("MINVALUE", min)] {
         if !(low..=high).contains(&value) {
@@ -118,6 +123,7 @@ fn check_options(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> 
             )));
         }
     }
+
     if min >= max {
         return Err(invalid_option_error(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
     }
@@ -131,6 +137,7 @@ fn check_options(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> 
             )));
         }
     }
+
     if cache < 1 {
         return Err(invalid_option_error(format!("CACHE ({cache}) must be greater than zero")));
     }
@@ -149,6 +156,7 @@ fn resolve_owned_by(
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
         SqlError::new(SqlState::UNDEFINED_COLUMN, message)
     })?;
+
     if table.schema != schema {
         let message = "sequence must be in same schema as table it is linked to";
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -171,7 +179,9 @@ pub async fn alter(
         }
         Err(error) => return Err(error),
     };
-    set_options(gateway, pending, &old, &statement.options).await.map(|()| None)
+
+    set_options(gateway, pending, &old, &statement.options).await?;
+    Ok(None)
 }
 
 /// Changes the options of a sequence. Fails with 22023 for inconsistent options.
@@ -192,6 +202,7 @@ pub async fn set_options(
         new.owner =
             column.as_ref().map(|column| resolve_owned_by(&pending.catalog, column, &old.schema)).transpose()?;
     }
+
     store::sequence::flush(gateway.client(), old).await?;
     let value = store::sequence::current_value(gateway.client(), old).await?;
     match options.restart {
@@ -199,6 +210,7 @@ pub async fn set_options(
         None => check_options(new.options, value.last, new.pg_type)?,
     }
     check_options(new.options, new.first, new.pg_type)?;
+
     store_descriptor(pending, old, new)
 }
 
@@ -235,6 +247,7 @@ pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlRes
         )
         .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
     }
+
     let schema = pending
         .catalog
         .creation_schema(&RelationName { schema: Some(schema.to_owned()), name: old.name.clone() }, false)?;
@@ -261,23 +274,26 @@ pub fn apply_alter_options(
     let mut new = old.clone();
     new.version += 1;
     new.pg_type = type_of(bound, catalog)?.unwrap_or(old.pg_type);
+
     let options = &mut new.options;
     options.increment = bound.increment.unwrap_or(options.increment);
+
     let (old_low, old_high) = type_bounds(old.pg_type);
     let (low, high) = type_bounds(new.pg_type);
     // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
-    let follows = new.pg_type != old.pg_type;
+    let type_changes = new.pg_type != old.pg_type;
     options.min = match bound.min {
         Some(bound) => bound.unwrap_or(min),
-        None if follows && old.options.min == old_low => low,
+        None if type_changes && old.options.min == old_low => low,
         None => options.min,
     };
     options.max = match bound.max {
         Some(bound) => bound.unwrap_or(max),
-        None if follows && old.options.max == old_high => high,
+        None if type_changes && old.options.max == old_high => high,
         None => options.max,
     };
+
     options.start = bound.start.unwrap_or(options.start);
     options.cache = bound.cache.unwrap_or(options.cache);
     options.cycle = bound.cycle.unwrap_or(options.cycle);

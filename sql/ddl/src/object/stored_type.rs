@@ -98,17 +98,19 @@ impl AlterStoredType {
     /// type, or if the attributes of a type in a partition key change.
     pub async fn follow(
         &self,
-        place: DdlScope<'_>,
+        scope: DdlScope<'_>,
         pending: &mut PendingDdl,
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
         let Some(changed) = self.candidate_types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
             return Ok(());
         };
+
         if self.renamed_label.is_none() {
             catalog::user_types::learn(&pending.catalog);
-            crate::table::typed_table::propagate_type_change(place, pending, before, changed, self.cascade).await?;
+            crate::table::typed_table::propagate_type_change(scope, pending, before, changed, self.cascade).await?;
         }
+
         let change = match &self.renamed_label {
             Some(label) => ValueChange::Label(label.clone()),
             None => {
@@ -125,8 +127,9 @@ impl AlterStoredType {
                 )
             }
         };
+
         ValueConverter { type_id: changed.id, change, catalog: Arc::new(before.clone()) }
-            .rewrite_tables(place, pending)
+            .rewrite_tables(scope, pending)
             .await
     }
 }
@@ -173,10 +176,8 @@ pub(super) fn check_attributes(
                 }
             }
             None => {
-                if catalog::dependency::DropClosure::of(catalog, &[address])?
-                    .report(parsed.alters_typed_tables())?
-                    .is_some()
-                {
+                let closure = catalog::dependency::DropClosure::of(catalog, &[address])?;
+                if closure.report(parsed.alters_typed_tables())?.is_some() {
                     return Err(SqlError::unsupported("CASCADE in ALTER"));
                 }
             }
@@ -188,7 +189,7 @@ pub(super) fn check_attributes(
 /// Rewrites the tables that store values of the row type of table `id`, which has gained or lost columns since
 /// `before`. Fails as [`AlterStoredType::follow`] does.
 pub(crate) async fn rewrite_row_type_users(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &Arc<CatalogSnapshot>,
     id: u32,
@@ -197,16 +198,18 @@ pub(crate) async fn rewrite_row_type_users(
     if domain::columns(&pending.catalog, id).next().is_none() {
         return Ok(());
     }
+
     let attributes = new.visible().map(|(_, column)| {
         (column.column_type.pg_type.oid(), old.visible().position(|(_, candidate)| candidate.id == column.id))
     });
-    let values = ValueConverter {
+    let converter = ValueConverter {
         type_id: id,
         change: ValueChange::Attributes(attributes.collect()),
         catalog: Arc::clone(before),
     };
+
     catalog::user_types::learn(&pending.catalog);
-    values.rewrite_tables(place, pending).await
+    converter.rewrite_tables(scope, pending).await
 }
 
 /// Converts stored values of the altered type, also where they are nested in arrays or composites.
@@ -219,17 +222,20 @@ struct ValueConverter {
 
 impl ValueConverter {
     /// Rewrites each table that has values of the altered type.
-    async fn rewrite_tables(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
+    async fn rewrite_tables(&self, scope: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
         // Bind the tables' expressions again, because a constant of the type may have become invalid.
         for table in catalog::dependency::tables_using(&pending.catalog, self.type_id) {
             for (kind, text) in foreign_key::next(table).texts_mut() {
                 pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
             }
         }
+
         let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
         let catalog = Arc::clone(&pending.catalog);
-        domain::columns(&catalog, self.type_id)
-            .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
+        for (table, at) in domain::columns(&catalog, self.type_id) {
+            tables.entry(table.id).or_insert((table, Vec::new())).1.push(at);
+        }
+
         let has_key = |table: &&Table| {
             let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
             keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
@@ -241,8 +247,9 @@ impl ValueConverter {
                 format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
             return Err(SqlError::unsupported(description).with_hint("Drop the index, and create it again afterwards."));
         }
+
         for (table, columns) in tables.into_values() {
-            rewrite(place.gateway, pending, table, self.plan_rewrite(table, &columns)?, place.transaction).await?;
+            rewrite(scope.gateway, pending, table, self.plan_rewrite(table, &columns)?, scope.transaction).await?;
         }
         Ok(())
     }
@@ -261,6 +268,7 @@ impl ValueConverter {
                     table.name, column.name
                 )));
             }
+
             let mapped = move |value: &Datum| match value {
                 Datum::Other(bytes) => Ok(Datum::Other(this.convert_value(oid, bytes)?.into())),
                 other => Ok(other.clone()),
@@ -276,6 +284,7 @@ impl ValueConverter {
         if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
             return Ok(bytes.to_vec());
         }
+
         let oid = self.catalog.base_type(oid, -1).0;
         let mut rest = bytes;
         let mut out = Vec::new();
@@ -284,8 +293,13 @@ impl ValueConverter {
         match (row.as_ref().map(|row| row.kind_code()), &self.change) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
             _ if row.as_ref().is_some_and(|row| row.is_array()) => {
-                let (dimensions, _, element) = (read_u32(&mut rest)?, read_u32(&mut rest)?, read_u32(&mut rest)?);
-                (0..2 * dimensions).try_for_each(|_| read_u32(&mut rest).map(drop))?;
+                let dimensions = read_u32(&mut rest)?;
+                let _flags = read_u32(&mut rest)?;
+                let element = read_u32(&mut rest)?;
+                for _ in 0..2 * dimensions {
+                    read_u32(&mut rest)?;
+                }
+
                 out.extend(&bytes[..bytes.len() - rest.len()]);
                 while !rest.is_empty() {
                     out.extend(self.convert_field(element, &mut rest)?);
@@ -295,15 +309,19 @@ impl ValueConverter {
             (Some(b'c'), change) => {
                 let field = |rest: &mut &[u8]| read_u32(rest).and_then(|oid| Ok((oid, self.convert_field(oid, rest)?)));
                 let mut fields = (0..read_u32(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
-                if let (ValueChange::Attributes(attributes), true) = (change, is_changed) {
+                if is_changed && let ValueChange::Attributes(attributes) = change {
                     let field_at = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
                     fields = attributes
                         .iter()
                         .map(|(oid, at)| field_at(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
                         .collect();
                 }
+
                 out.put_u32(fields.len() as u32);
-                fields.into_iter().for_each(|(oid, field)| out.extend([&oid.to_be_bytes()[..], &field].concat()));
+                for (oid, field) in fields {
+                    out.put_u32(oid);
+                    out.extend(field);
+                }
             }
             (Some(b'e'), ValueChange::Label([old, new])) => {
                 out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })

@@ -30,9 +30,13 @@ pub(crate) fn check(
     let checker = Checker { snapshot: catalog, catalog: catalog.shared(), session: &session };
     let outcomes =
         with_current(&checker.catalog, || Vec::from_iter(definition.rows.iter().flat_map(|row| checker.row(row))));
+
     let refusal =
         outcomes.into_iter().filter_map(Result::err).find(|error| error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED);
-    refusal.map(SqlError::without_position).map_or(Ok(()), Err)
+    match refusal {
+        Some(error) => Err(error.without_position()),
+        None => Ok(()),
+    }
 }
 
 /// Fails with the 0A000 that an analysed expression, such as a new check or default, would give when it is evaluated.
@@ -107,6 +111,7 @@ impl Checker<'_> {
         let standard = function.sql_body.iter().filter_map(|body| body.node().ok()).flat_map(standard_statements);
         let strings =
             parsed.iter().filter(|statement| statement.kind() == Kind::Rows).map(|statement| statement.node());
+
         let plan = |node| {
             let mut analyzer = Analyzer::new(&self.catalog, self.session);
             let query = analyzer.function_statement(FunctionCall::declared(function), node)?;

@@ -33,7 +33,7 @@ fn wrong_state_error(message: String) -> SqlError {
 /// Runs DETACH PARTITION, adding its catalog changes to `pending`. With CONCURRENTLY, only marks the detach as pending.
 /// Fails with 55000 unless the mode (plain, CONCURRENTLY or FINALIZE) fits the partition's state.
 pub async fn run(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     partition: &Table,
@@ -46,11 +46,11 @@ pub async fn run(
             partition::update_relationships(pending, table.id, |family| family.detach_pending = Some(partition.id))
         }
         DetachMode::Finalize => {
-            add_bound_as_check(place, pending, partition).await?;
+            add_bound_as_check(scope, pending, partition).await?;
             return partition::leave(pending, partition.id, Some(table.id));
         }
     }
-    check_unreferenced(place, pending, table, partition).await
+    check_unreferenced(scope, pending, table, partition).await
 }
 
 fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode: DetachMode) -> SqlResult<()> {
@@ -58,6 +58,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
     let is_pending = catalog.is_detach_pending(partition.id);
     let has_default =
         table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| partition::is_default(child));
+
     Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
         (DetachMode::Concurrently, _) if has_default => {
             wrong_state_error("cannot detach partitions concurrently when a default partition exists".to_owned())
@@ -106,7 +107,7 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
 
 /// Adds a detached partition's former bound as a CHECK constraint to it and its subpartitions. Does nothing if an equal
 /// CHECK exists, or for a hash bound, whose expression refers to the parent.
-async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
+async fn add_bound_as_check(scope: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };
     for above in catalog.upwards(partition.id).skip(1) {
@@ -114,9 +115,10 @@ async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, parti
             return Ok(());
         }
     }
+
     let members = catalog.descendants(partition.id);
     let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::constraint_names(member)));
-    let first_id = place.gateway.new_ids(members.len() as u32).await?;
+    let first_id = scope.gateway.new_ids(members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {
         let clause = CheckClause {
@@ -127,11 +129,13 @@ async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, parti
             at: Default::default(),
         };
         let added = check::described(pending, member, clause, id, &taken_names)?;
+
         for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
             if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {
                 return Ok(());
             }
         }
+
         name = Some(added.name.clone());
         let mut new = foreign_key::next(member);
         new.checks.push(added);
@@ -144,7 +148,7 @@ async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, parti
 /// Fails with 23503 if a foreign key to `table` still references a row in `partition`. The detach must already be
 /// applied in `pending`.
 async fn check_unreferenced(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &PendingDdl,
     table: &Table,
     partition: &Table,
@@ -153,7 +157,7 @@ async fn check_unreferenced(
     for (child, key) in catalog.keys_on(table) {
         let Some(parent) = catalog.by_id(key.parent).filter(|_| key.enforced) else { continue };
         if let Some(values) =
-            validate::first_orphan(place.gateway, place.transaction, catalog, child, parent, key).await?
+            validate::first_orphan(scope.gateway, scope.transaction, catalog, child, parent, key).await?
         {
             let (child, key) = catalog.declared_key(child, key);
             let key =

@@ -27,13 +27,15 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
         ))),
         _ => Ok(()),
     };
+
     let is_inherited = |name: &str| {
         parents().flat_map(|parent| &parent.checks).any(|check| check.name == name && !check.no_inherit)
             || table.foreign_keys.iter().any(|key| key.name == name && catalog.inherited_key(table, key).is_some())
             || table
                 .not_null_named(name)
-                .is_some_and(|own| catalog.parents_with_not_null(table, &table.columns[own.at].name) > 0)
+                .is_some_and(|constraint| catalog.parents_with_not_null(table, &table.columns[constraint.at].name) > 0)
     };
+
     match operation {
         AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
             Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot add column to a partition"))
@@ -66,8 +68,11 @@ fn is_attached_key(catalog: &CatalogSnapshot, table: &TableDescriptor, name: &st
 pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
     let without_only = |error: SqlError| Err(error.with_hint("Do not specify the ONLY keyword."));
-    Err(invalid_definition_error(match operation {
-        _ if table.family.children.is_empty() => return Ok(()),
+    if table.family.children.is_empty() {
+        return Ok(());
+    }
+
+    let message = match operation {
         AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
         AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
             "constraint must be added to child tables too".to_owned()
@@ -92,7 +97,8 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
             return without_only(invalid_definition_error(message.to_owned()));
         }
         _ => return Ok(()),
-    }))
+    };
+    Err(invalid_definition_error(message))
 }
 
 /// Returns whether the table has a CHECK or NOT NULL constraint of this name that its children inherit.
@@ -110,15 +116,16 @@ pub fn check_descendants(catalog: &CatalogSnapshot, table: &TableDescriptor, ope
         AlterAction::DropColumn { name, .. } => ("drop", name),
         _ => return Ok(()),
     };
+
     let all = catalog.descendants(table.id);
-    for heir in all.iter().skip(1).filter(|_| table.position(name).is_some()) {
-        let unrelated = heir.family.parents.iter().filter(|id| all.iter().all(|member| member.id != **id));
+    for child in all.iter().skip(1).filter(|_| table.position(name).is_some()) {
+        let unrelated = child.family.parents.iter().filter(|id| all.iter().all(|member| member.id != **id));
         let is_shared = unrelated.filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some());
-        let relation = &heir.name;
+        let relation = &child.name;
         return Err(invalid_definition_error(match verb {
             "rename" if is_shared => format!("cannot rename inherited column \"{name}\""),
             "alter" if is_shared => format!("cannot alter inherited column \"{name}\" of relation \"{relation}\""),
-            "alter" | "drop" if heir.partition_columns().iter().any(|key| key == name) => format!(
+            "alter" | "drop" if child.partition_columns().iter().any(|key| key == name) => format!(
                 "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{relation}\""
             ),
             _ => continue,
@@ -143,6 +150,7 @@ pub fn followed(
         },
         ColumnAction::{DropDefault, SetDefault, SetExpression, SetType},
     };
+
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
         AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {
@@ -152,10 +160,10 @@ pub fn followed(
         }),
         DropColumn { name, .. } => {
             let is_local = |at: usize| heir.annotation(AnnotationKind::LocalColumn, heir.columns[at].id).is_some();
-            let goes = before.position(name).is_some()
+            let is_dropped = before.position(name).is_some()
                 && catalog.parents_with_column(heir, name) == 0
                 && heir.position(name).is_some_and(|at| is_partitioned || !is_local(at));
-            goes.then(|| operation.clone())
+            is_dropped.then(|| operation.clone())
         }
         AlterColumn(_, SetType { .. } | SetExpression(_) | SetDefault(_) | DropDefault)
         | RenameColumn { .. }
@@ -208,7 +216,7 @@ fn child_constraint_name(parent: &TableDescriptor, name: &str, heir: &TableDescr
 
     if let Some(key) = parent.foreign_keys.iter().find(|key| key.name == name) {
         let alike = heir.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like(heir, parent, key));
-        return alike.min_by_key(|check| check.name != name).map(|check| check.name.clone());
+        return alike.min_by_key(|copy| copy.name != name).map(|copy| copy.name.clone());
     }
     None
 }
@@ -226,18 +234,19 @@ fn inherited_column(
         if heir.columns[at].is_virtual || new.is_virtual {
             super::inherited_constraints::check_generation(&heir.columns[at], new)?;
         }
-        let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
-        return if heir.columns[at].column_type == new.column_type {
-            Ok(None)
-        } else {
-            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
-        };
+        if heir.columns[at].column_type != new.column_type {
+            let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        return Ok(None);
     }
+
     if new.identity.is_some() && now.family.partitioned_by.is_none() {
         return Err(invalid_definition_error(
             "cannot recursively add identity column to table that has child tables".to_owned(),
         ));
     }
+
     // The rows of a partition draw from the sequence of an identity column as from a default.
     let new = catalog::ColumnDescriptor { identity: None, ..new.clone() };
     let mut column = definition::column(catalog, now, &new, &definition::inheritance(false))?;
@@ -257,21 +266,16 @@ fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) ->
 
 /// Marks these columns and checks as locally defined by the table. Returns its new descriptor.
 pub fn keep_local(pending: &mut PendingDdl, table: &Table, columns: &[String], checks: &[String]) -> Table {
-    let columns = table
-        .columns
-        .iter()
-        .filter(|column| columns.contains(&column.name))
-        .map(|column| (AnnotationKind::LocalColumn, column.id));
-    let checks = table
-        .checks
-        .iter()
-        .filter(|check| checks.contains(&check.name))
-        .map(|check| (AnnotationKind::LocalCheck, check.id));
     let mut new = foreign_key::next(table);
-    columns
-        .chain(checks)
-        .filter(|_| table.family.partition.is_none())
-        .for_each(|(topic, id)| new.annotate(topic, id, Some(String::new())));
+    if table.family.partition.is_none() {
+        for column in table.columns.iter().filter(|column| columns.contains(&column.name)) {
+            new.annotate(AnnotationKind::LocalColumn, column.id, Some(String::new()));
+        }
+        for check in table.checks.iter().filter(|check| checks.contains(&check.name)) {
+            new.annotate(AnnotationKind::LocalCheck, check.id, Some(String::new()));
+        }
+    }
+
     let new = Table::new(new);
     pending.put(Table::clone(&new));
     new
@@ -313,11 +317,13 @@ pub fn merge(
         }
         _ => return Vec::new(),
     };
+
     let had = |id: u32| {
         before
             .by_id(id)
             .is_some_and(|old| if is_column { old.position(&name).is_some() } else { has_check(old, &name) })
     };
+
     let (inherited, message) = if is_column {
         (
             before.parents_with_column(heir, &name),
@@ -326,11 +332,16 @@ pub fn merge(
     } else {
         (before.parents_with_check(heir, &name), format!("merging constraint \"{name}\" with inherited definition"))
     };
+
     if had(heir.id) && inherited == 0 {
         let names = std::slice::from_ref(&name);
-        let none = &[][..];
-        keep_local(pending, heir, if is_column { names } else { none }, if is_column { none } else { names });
+        if is_column {
+            keep_local(pending, heir, names, &[]);
+        } else {
+            keep_local(pending, heir, &[], names);
+        }
     }
+
     let sources = heir.family.parents.iter().filter(|id| changed.contains(id) && !had(**id));
     let merges = sources.skip(usize::from(!had(heir.id)));
     merges.map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message.clone())).collect()
@@ -345,12 +356,14 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     let Some(existing) = table.checks.iter().find(|candidate| Some(&candidate.name) == check.name.as_ref()) else {
         return Ok(None);
     };
+
     if table.family.partition.is_some()
         || pending.catalog.parents_with_check(table, &existing.name) == 0
         || table.annotation(AnnotationKind::LocalCheck, existing.id).is_some()
     {
         return Ok(None);
     }
+
     let parents = Vec::from_iter(table.family.parents.iter().filter_map(|id| pending.catalog.by_id(*id)).cloned());
     super::inherited_constraints::check_declared(pending, table, &parents, std::slice::from_ref(constraint))?;
     let name = &existing.name;
@@ -362,6 +375,7 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
             format!("constraint \"{name}\" conflicts with NOT VALID constraint on relation \"{}\"", table.name);
         return Err(SqlError::new(SqlState("42P17"), message));
     }
+
     keep_local(pending, table, &[], std::slice::from_ref(name));
     let message = format!("merging constraint \"{name}\" with inherited definition");
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
@@ -373,11 +387,8 @@ pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
         return Err(crate::constraint::not_null::partitioned_no_inherit_error());
     }
     if table.checks.iter().any(|check| check.no_inherit) {
-        Err(invalid_definition_error(format!(
-            "cannot add NO INHERIT constraint to partitioned table \"{}\"",
-            table.name
-        )))
-    } else {
-        Ok(())
+        let message = format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name);
+        return Err(invalid_definition_error(message));
     }
+    Ok(())
 }

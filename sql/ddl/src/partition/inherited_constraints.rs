@@ -39,6 +39,7 @@ pub fn check_generation(child: &ColumnDescriptor, parent: &ColumnDescriptor) -> 
 pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     let differs = |child_column: &str, inherited: &str| differ(catalog, (child, child_column), (parent, inherited));
+
     for inherited in parent.checks.iter().filter(|check| !check.no_inherit) {
         let name = &inherited.name;
         let table = &child.name;
@@ -92,6 +93,7 @@ pub fn check_declared(
             let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
                 continue;
             };
+
             let bound_expr = pending.bind(table, Clause { at: *at, ..Clause::new(analyzer::Place::Check) }, expr)?;
             if differ(&pending.catalog, (table, &bound_expr), (parent, &inherited.expr))? {
                 return Err(duplicate_constraint_error(table, name));
@@ -130,6 +132,7 @@ pub fn check_between_parents(
             }
         }
     }
+
     for (earlier, later) in pairs() {
         for (_, column) in later.visible() {
             let name = &column.name;

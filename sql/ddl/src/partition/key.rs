@@ -19,17 +19,20 @@ use crate::{PendingDdl, constraint::foreign_key};
 
 /// Makes a new table partitioned by the key `by`, which is at `at`. Fails with 42P17 or similar for an invalid key.
 pub(super) fn set(pending: &mut PendingDdl, table: &Table, by: &str, at: Position) -> SqlResult<Table> {
-    let (mut new, clause) =
-        (foreign_key::next(table), Clause { kind: TextKind::PartitionKey, at, ..Clause::new(Place::PartitionKey) });
+    let mut new = foreign_key::next(table);
+    let clause = Clause { kind: TextKind::PartitionKey, at, ..Clause::new(Place::PartitionKey) };
     new.family.partitioned_by = Some(pending.bind(table, clause, by)?);
+
     let key = pending.catalog.partition_key(&new)?.filter(|key| key.strategy == 'h');
     for part in key.iter().flat_map(|key| &key.parts).filter(|part| pg::oids::object_of(part.class).is_none()) {
         pending.catalog.check_no_user_default("hash", part.expr.ty)?;
     }
+
     let new = Arc::new(new);
     pending.put(Arc::clone(&new));
     pending.catalog.bounds_of(pg::oids::oid_of(table.id))?;
-    check_keys(pending, table.id).map(|()| new)
+    check_keys(pending, table.id)?;
+    Ok(new)
 }
 
 /// Fails with 0A000 for unique and exclusion constraints of a partitioned table that do not contain its partition key.
@@ -38,6 +41,7 @@ pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
     let Some(table) = catalog.by_id(table) else { return Ok(()) };
     let Some(key) = catalog.partition_key(table)? else { return Ok(()) };
     inheritance::check_all_inherited(table)?;
+
     let plain = |at: &usize| (*at, table.collation_of(&table.columns[*at]));
     if table.primary_key.is_some() {
         check_unique(table, &key, "PRIMARY KEY", &Vec::from_iter(table.key.iter().map(plain)))?;
@@ -51,6 +55,7 @@ pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
             index.keys.iter().map(|key| column_of_key(catalog, table, &key.expr)).filter_map(Result::transpose);
         check_unique(table, &key, "UNIQUE", &columns.collect::<SqlResult<Vec<_>>>()?)?;
     }
+
     crate::constraint::exclusion::check_partition_key(table, &key)
 }
 
@@ -71,7 +76,7 @@ fn check_unique(table: &TableDescriptor, key: &PartitionKey, kind: &str, columns
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_detail(format!("{kind} constraints cannot be used when partition keys include expressions.")));
         };
-        if !columns.iter().any(|(own, collation)| *own == at && [0, *collation].contains(&part.collation)) {
+        if !columns.iter().any(|(position, collation)| *position == at && [0, *collation].contains(&part.collation)) {
             let table = &table.name;
             let column = &column.name;
             let message = "unique constraint on partitioned table must include all partitioning columns";

@@ -26,6 +26,7 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             ));
         }
         check_name_unused(catalog, Class::Subscription, &name)?;
+
         let mut properties = Subscription {
             connection: connection.clone(),
             slot_name: Some(name.clone()),
@@ -40,8 +41,12 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
         let properties = Some(Properties::Subscription(properties));
         return Ok(ObjectDescriptor::with_properties(0, ObjectKind::Subscription, name, properties));
     }
+
     let object = catalog.unqualified(Class::Subscription, &name)?;
-    Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
+    if let Some(securable) = Securable::object(object) {
+        catalog.check_owner(&securable)?;
+    }
+
     let mut subscription = object.subscription().cloned().unwrap_or_default();
     check_state(&subscription, statement)?;
     match &statement.action {
@@ -59,6 +64,7 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             name.clone_from(new);
         }
     }
+
     Ok(ObjectDescriptor { name, ..object.changed(Properties::Subscription(subscription)) })
 }
 
@@ -97,6 +103,7 @@ fn set_options(subscription: &mut Subscription, options: &SubscriptionOptions) {
     subscription.password_optional = options.password_required.map_or(subscription.password_optional, |is_on| !is_on);
     subscription.only_local = options.only_local.unwrap_or(subscription.only_local);
     subscription.disable_on_error = options.disable_on_error.unwrap_or(subscription.disable_on_error);
+
     if let Some(slot_name) = &options.slot_name {
         subscription.slot_name.clone_from(slot_name);
     }
@@ -115,6 +122,7 @@ fn edit_publications(
         let message = format!("publication name \"{name}\" used more than once");
         return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
     }
+
     if edit == PublicationEdit::Set {
         list.clear();
     }
@@ -134,11 +142,11 @@ fn edit_publications(
         };
         return Err(SqlError::new(state, format!("publication \"{name}\" {is} in subscription \"{subscription}\"")));
     }
+
     if list.is_empty() {
-        Err(SqlError::new(invalid, "cannot drop all the publications from a subscription"))
-    } else {
-        Ok(())
+        return Err(SqlError::new(invalid, "cannot drop all the publications from a subscription"));
     }
+    Ok(())
 }
 
 fn parse_skip_lsn(text: &str) -> SqlResult<u64> {

@@ -48,8 +48,9 @@ pub(crate) async fn set_identity(
     at: usize,
     options: &SequenceOptions,
 ) -> SqlResult<()> {
-    let drawn = identity_sequence(pending, table, at)?;
-    sequence::set_options(gateway, pending, &drawn, options).await?;
+    let descriptor = identity_sequence(pending, table, at)?;
+    sequence::set_options(gateway, pending, &descriptor, options).await?;
+
     let mut new = foreign_key::next(table);
     if let Some(always) = options.always {
         new.columns[at].identity = Some(if always { Identity::Always } else { Identity::ByDefault });
@@ -66,9 +67,10 @@ pub(crate) fn drop_identity(
     if_exists: bool,
 ) -> SqlResult<Option<SqlError>> {
     match identity_sequence(pending, table, at) {
-        Ok(drawn) => pending.drop_sequence(&drawn),
+        Ok(descriptor) => pending.drop_sequence(&descriptor),
         Err(error) => return error_or_skip_notice(error, if_exists),
     }
+
     let mut new = foreign_key::next(table);
     new.columns[at].identity = None;
     new.columns[at].sequence = None;
@@ -102,6 +104,7 @@ pub(crate) fn drop_expression(
         let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
         return Err(virtual_column_error(table, name, message));
     }
+
     for member in catalog.descendants(table.id) {
         let mut new = foreign_key::next(member);
         new.columns[member.place_of(name)?].generated = None;
@@ -134,6 +137,7 @@ pub(crate) fn set_triggers_enabled(
             })
             .filter(is_named)
     };
+
     let mut above = std::iter::successors(catalog.partitioned(table.id), |table| catalog.partitioned(table.id));
     if above.any(|above| triggers(above.id).next().is_some()) {
         return Err(SqlError::unsupported("ENABLE or DISABLE of a partitioned table's trigger for one partition"));
@@ -142,6 +146,7 @@ pub(crate) fn set_triggers_enabled(
         let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     }
+
     for trigger in triggers(table.id) {
         let mut definition = Arc::unwrap_or_clone(catalog.definition_of(trigger.id)?);
         let states = [("DISABLE", b'D'), ("ENABLE REPLICA", b'R'), ("ENABLE ALWAYS", b'A')];
@@ -153,6 +158,7 @@ pub(crate) fn set_triggers_enabled(
         }
         crate::object::store(pending, &definition)?;
     }
+
     let has_keys =
         |member: &&Table| *which == TriggerSelection::All && (member.is_linked() || member.family.keys_disabled);
     for member in with_partitions(pending, table, only).iter().filter(has_keys) {
@@ -171,12 +177,13 @@ pub(crate) fn set_triggers_enabled(
 
 /// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
 pub(crate) fn set_rule_enabled(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
-    let is_it =
+    let is_named_rule =
         |object: &&Object| object.kind == ObjectKind::Rule && object.rule_of == Some(table.id) && object.name == name;
-    let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {
+    let Some(rule) = pending.catalog.users_of(table.id).find(is_named_rule).map(|rule| rule.id) else {
         let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     };
+
     let mut new = foreign_key::next(table);
     new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, (state != 'O').then(|| state.to_string()));
     pending.put(Arc::new(new));

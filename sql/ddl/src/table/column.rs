@@ -44,17 +44,19 @@ pub fn read(
 ) -> SqlResult<(ColumnDescriptor, Option<DefaultSequence>)> {
     let name = &definition.name;
     check_name(name)?;
+
     // A definition without a type is a partition's column option. Its type is still missing here only if the parent has
     // no such column.
     let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog);
     let column_type = column_type.map_err(|error| error.at(definition.type_at))?;
     storable(name, column_type)?;
+
     let mut column = ColumnDescriptor {
         nullable: definition.not_null.is_none(),
         ..ColumnDescriptor::new(id, name.clone(), column_type)
     };
-    let draws = match &definition.value {
+    let sequence = match &definition.value {
         None => None,
         Some(ColumnValue::Serial) => Some(DefaultSequence::New(Box::default())),
         Some(ColumnValue::Default(expr)) => set_default(&mut column, expr),
@@ -65,7 +67,7 @@ pub fn read(
             None
         }
     };
-    Ok((column, draws))
+    Ok((column, sequence))
 }
 
 /// Records the NOT NULL constraint, the collation, the storage mode and the compression method of the new column at

@@ -47,9 +47,12 @@ impl Conversions {
         pending: &mut PendingDdl,
         transaction: &DdlTransaction<'_>,
     ) -> SqlResult<()> {
-        let all = std::mem::take(&mut *self.0.lock());
-        for TableConversion { stored_descriptor: old, sources, needs_rewrite } in all.into_values() {
-            let Some(now) = pending.catalog.by_id(old.id).filter(|_| needs_rewrite) else { continue };
+        let conversions = std::mem::take(&mut *self.0.lock());
+        for TableConversion { stored_descriptor: old, sources, needs_rewrite } in conversions.into_values() {
+            if !needs_rewrite {
+                continue;
+            }
+            let Some(now) = pending.catalog.by_id(old.id) else { continue };
             let change = plan_rewrite(TableDescriptor::clone(now), sources);
             rewrite(gateway, pending, &old, change, transaction).await?;
         }

@@ -43,11 +43,12 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     if let Some(columns) = composite_attributes(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
     }
-    let found = catalog.securable_relation(&like.table.pair()).map_err(|error| error.at(like.at))?;
-    let schema = found.schema.as_deref();
-    let name = &found.name;
-    if matches!(found.class, Class::Sequence | Class::Index) {
-        let kinds = if found.class == Class::Index { "indexes" } else { "sequences" };
+
+    let source = catalog.securable_relation(&like.table.pair()).map_err(|error| error.at(like.at))?;
+    let schema = source.schema.as_deref();
+    let name = &source.name;
+    if matches!(source.class, Class::Sequence | Class::Index) {
+        let kinds = if source.class == Class::Index { "indexes" } else { "sequences" };
         return Err(SqlError::new(
             SqlState::WRONG_OBJECT_TYPE,
             format!("relation \"{name}\" is invalid in LIKE clause"),
@@ -55,17 +56,19 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
         .with_detail(format!("This operation is not supported for {kinds}."))
         .at(like.at));
     }
-    catalog.check(&found, acl::SELECT)?;
-    if found.is_builtin() {
+
+    catalog.check(&source, acl::SELECT)?;
+    if source.is_builtin() {
         return Err(SqlError::unsupported("LIKE of a system relation"));
     }
+
     let Some(view) = catalog.view(schema, name) else {
         return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
     let definition = catalog.definition_of(view.id)?;
     let attributes = definition.all::<Relation>().flat_map(|view| &view.columns);
     Ok(Definitions {
-        columns: attributes.map(|one| attribute_definition(catalog, one)).collect(),
+        columns: attributes.map(|attribute| attribute_definition(catalog, attribute)).collect(),
         ..Definitions::default()
     })
 }
@@ -88,12 +91,13 @@ fn composite_attributes(catalog: &CatalogSnapshot, name: &RelationName) -> SqlRe
         .schema
         .as_deref()
         .map_or_else(|| Vec::from_iter(searched.schemas()), |schema| vec![searched.meant(schema)]);
+
     for schema in schemas.into_iter().take_while(|schema| !catalog.has_relation(schema, &name.name)) {
         let Some(object) = catalog.named(pg::ObjectKind::Type, schema, &name.name) else { continue };
         let definition = catalog.definition_of(object.id)?;
-        let Some((fields, found)) = definition.first::<Relation>().zip(Securable::object(object)) else { continue };
-        catalog.check_schema_usage(&found)?;
-        catalog.check(&found, acl::USAGE)?;
+        let Some((fields, securable)) = definition.first::<Relation>().zip(Securable::object(object)) else { continue };
+        catalog.check_schema_usage(&securable)?;
+        catalog.check(&securable, acl::USAGE)?;
         return Ok(Some(fields.columns.iter().map(|field| attribute_definition(catalog, field)).collect()));
     }
     Ok(None)
@@ -110,11 +114,11 @@ pub fn of_table(
         .visible()
         .map(|(_, source_column)| column(catalog, table, source_column, like))
         .collect::<SqlResult<_>>()?;
-    let mut all = Definitions { columns, ..Definitions::default() };
+    let mut definitions = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
         let name = Some(check.name.clone());
         let expr = copied(&check.expr);
-        all.constraints.push(Constraint::Check(CheckClause {
+        definitions.constraints.push(Constraint::Check(CheckClause {
             name,
             expr,
             no_inherit: check.no_inherit,
@@ -122,15 +126,17 @@ pub fn of_table(
             at: Default::default(),
         }));
     }
+
     if like.indexes {
-        all.constraints.extend(key_constraint_clauses(table).map(Constraint::Key));
-        all.indexes = indexes(table, new)?;
-        name_by_original_columns(catalog, table, new, &mut all);
+        definitions.constraints.extend(key_constraint_clauses(table).map(Constraint::Key));
+        definitions.indexes = indexes(table, new)?;
+        name_by_original_columns(catalog, table, new, &mut definitions);
     }
     if like.statistics && !new.schema.as_ref().is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
     {
-        all.statistics = copy_statistics_statements(catalog, table, new, like.comments)?;
+        definitions.statistics = copy_statistics_statements(catalog, table, new, like.comments)?;
     }
+
     if like.comments {
         let oid = oids::of(table.id);
         for comment in
@@ -141,10 +147,10 @@ pub fn of_table(
             };
             let name = quoted(&column.name);
             let text = comment.text.replace('\'', "''");
-            all.comments.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
+            definitions.comments.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
         }
     }
-    Ok(all)
+    Ok(definitions)
 }
 
 /// If an indexed column of `table` was renamed, names the copies of its indexes in `copies`. PostgreSQL derives their
@@ -157,15 +163,19 @@ fn name_by_original_columns(
 ) {
     let is_renamed = |id: u32| table.annotation(AnnotationKind::IndexColumnNames, id).is_some();
     let Some(schema) = new.schema.as_deref().filter(|_| table.member_ids().any(is_renamed)) else { return };
+
     let mut taken_names = Vec::new();
     let mut name = |id: u32, label: &str| {
         let index = catalog::indexes::of(table).find(|index| index.part() == id)?;
         let mut parts = Vec::new();
-        index.attribute_names(table).into_iter().for_each(|column| crate::index::push_name_part(&mut parts, column));
+        for column in index.attribute_names(table) {
+            crate::index::push_name_part(&mut parts, column);
+        }
         let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken_names);
         taken_names.push(name.clone());
         Some(name)
     };
+
     let keys = copies.constraints.iter_mut().filter_map(|constraint| match constraint {
         Constraint::Key(key) if !key.primary => Some(key),
         _ => None,
@@ -173,6 +183,7 @@ fn name_by_original_columns(
     for (copy, index) in keys.zip(table.indexes.iter().filter(|index| index.constraint && !index.primary)) {
         copy.name = name(index.id, "key");
     }
+
     let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
     for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|index| index.id)))
     {
@@ -185,9 +196,13 @@ fn name_by_original_columns(
 /// Returns the COMMENT statements for the constraints and indexes that a LIKE clause has copied to the table `new`,
 /// which exists by now.
 pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &RelationName) -> SqlResult<Vec<String>> {
-    let (Ok(source), Ok(copy), true) = (catalog.relation(&like.table), catalog.relation(new), like.comments) else {
+    if !like.comments {
+        return Ok(Vec::new());
+    }
+    let (Ok(source), Ok(copy)) = (catalog.relation(&like.table), catalog.relation(new)) else {
         return Ok(Vec::new());
     };
+
     let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
     let checks = source.checks.iter().filter(|_| like.constraints);
     let mut subjects = Vec::from_iter(
@@ -196,6 +211,7 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     subjects.extend(source.not_nulls().map(|constraint| {
         (oids::not_null(source, constraint.at), format!("CONSTRAINT {} ON {new}", quoted(constraint.name)))
     }));
+
     if like.indexes {
         subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
         subjects.extend(source.indexes.iter().filter_map(|old| {
@@ -203,12 +219,11 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
             Some((oids::of(old.id), index(&copied_index.name)))
         }));
         subjects.extend(source.expression_indexes.iter().filter_map(|old| {
-            Some((
-                oids::of(old.id),
-                index(&copy.expression_indexes.iter().find(|candidate| candidate.is_like(old))?.name),
-            ))
+            let copied_index = copy.expression_indexes.iter().find(|candidate| candidate.is_like(old))?;
+            Some((oids::of(old.id), index(&copied_index.name)))
         }));
     }
+
     let comments = user_objects::descriptions(catalog, Some(oids::of(source.id)))?;
     let statement = |(oid, subject): (u32, String)| {
         let comment = comments.iter().find(|comment| comment.subject.oid == oid)?;
@@ -228,6 +243,7 @@ fn copy_statistics_statements(
     let all = || catalog.of_kind(pg::ObjectKind::Statistics);
     let neighbours = all().filter(|object| Some(&object.schema) == new.schema.as_ref());
     let mut taken_names = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
+
     let mut statements = Vec::new();
     for object in all().filter(|object| object.goes_with(table.id)) {
         let stored = catalog.definition_of(object.id)?;
@@ -237,6 +253,7 @@ fn copy_statistics_statements(
         let label = |number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") };
         let mut names = (0..).map(|number: usize| analyzer::ddl::make_object_name([&new.name, &words], &label(number)));
         let name = names.find(|name| !taken_names.contains(name)).unwrap_or_default();
+
         let kinds = [(b'd', "ndistinct"), (b'f', "dependencies"), (b'm', "mcv")];
         let kinds =
             Vec::from_iter(kinds.into_iter().filter(|(letter, _)| row.kinds.contains(letter)).map(|(_, kind)| kind));
@@ -245,6 +262,7 @@ fn copy_statistics_statements(
             format!("{kinds}ON {}", analyzer::deparse::Deparser::stored(&catalog.shared()).statistics_keys(row)?);
         let relation_name = RelationName { name: name.clone(), ..new.clone() };
         statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
+
         let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
         for comment in comments
             .iter()
@@ -310,6 +328,7 @@ fn copied_column_value(
             .generated
             .then(|| ColumnValue::Generated { text: copied(expr), is_virtual: column.is_virtual }));
     }
+
     let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
         (Some(identity), Some(sequence)) => {
             let own_options = sequence.options;
@@ -345,6 +364,7 @@ pub(crate) fn key_constraint_clauses(table: &TableDescriptor) -> impl Iterator<I
         let pairs = all.iter().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).collect()
     };
+
     let primary = table.primary_key.iter().map(move |_| KeyClause {
         primary: true,
         columns: column_names(table, &table.key),
@@ -393,11 +413,14 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     let on_expressions =
         table.expression_indexes.iter().map(|index| (index.definition.clone(), index.exclusion_clause()));
     let definitions = plain.map(|text| (text, None)).chain(on_expressions);
+
     let statement = |(text, exclusion): (String, _)| {
         let mut create = CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? };
         create.exclusion = exclusion;
         let keys = create.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
-        keys.chain(&mut create.predicate).for_each(|text| *text = copied(text));
+        for text in keys.chain(&mut create.predicate) {
+            *text = copied(text);
+        }
         Ok(create)
     };
     definitions.map(statement).collect()

@@ -31,12 +31,14 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
             hints.extend(super::ttl::expand(&(name.clone(), value.clone())));
         }
     }
+
     if let Some((_, Some(value))) = hints.iter().find(|(name, _)| name == "oids")
         && !["false", "off", "0"].contains(&value.as_str())
     {
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
     }
     hints.retain(|(name, _)| name != "oids");
+
     let toast_parameters =
         Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
     storage_parameters::check(&of_toast, &toast_parameters)?;
@@ -44,6 +46,7 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
     if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
         update_parameter_list(table, AnnotationKind::ToastParameters, WHOLE, &of_toast, TABLE)?;
     }
+
     update_parameter_list(table, AnnotationKind::Parameters, part, &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
@@ -116,6 +119,7 @@ pub fn hash_shards(parameters: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> 
         [(_, value)] => value.as_deref().unwrap_or_default(),
         _ => return Err(invalid_parameter_error(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
     };
+
     match value.parse() {
         Ok(count @ 2..=MAX_HASH_SHARDS) => Ok((count, others)),
         _ => Err(invalid_parameter_error(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
@@ -172,6 +176,7 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
     if let Some((_, state, kind)) = flaws.into_iter().find(|(applies, ..)| *applies) {
         return Err(SqlError::new(state, format!("cannot use {kind} index \"{name}\" as replica identity")));
     }
+
     // A NOT NULL constraint that is NOT VALID does not count: rows with NULL could not be told apart.
     let is_nullable = |column: &&String| table.position(column).is_some_and(|at| table.columns[at].nullable);
     match index.key_names().find(is_nullable) {
@@ -215,6 +220,7 @@ fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, ta
         let message = format!("column number {number} of relation \"{name}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message));
     };
+
     let of_kind = |kind: &str| {
         refuse(format!("cannot alter statistics on {kind} column \"{}\" of index \"{name}\"", column.name))
     };
@@ -223,6 +229,7 @@ fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, ta
         (_, 0) => {}
         _ => return Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
     }
+
     let oid = index.oid;
     let count = index.columns.len();
     let mut targets = Vec::from_iter((0..count).map(|at| table.index_statistics_target(oid, at).to_string()));
@@ -269,6 +276,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     if classes.iter().any(|class| class.contains(',')) {
         return Err(SqlError::unsupported("an operator class in a schema whose name has a comma"));
     }
+
     table.annotate(
         AnnotationKind::OperatorClasses,
         id,
@@ -301,7 +309,8 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             format!("index \"{name}\" for table \"{}\" does not exist", table.name),
         )),
     };
-    let (topic, part, text) = match hint {
+
+    let (kind, part, text) = match hint {
         Hint::Parameters(requested) if relation == table.name => {
             if table.family.partitioned_by.is_some() {
                 check_partitioned_parameters(requested)?;
@@ -337,11 +346,15 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_storage(table, at, mode.clone());
         }
         Hint::Cluster(name) => {
-            name.iter().try_for_each(|name| check_clusterable(table, name))?;
+            if let Some(name) = name {
+                check_clusterable(table, name)?;
+            }
             (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?)
         }
         Hint::ReplicaIdentity(letter, name) => {
-            name.iter().try_for_each(|name| check_replica_identity(table, name))?;
+            if let Some(name) = name {
+                check_replica_identity(table, name)?;
+            }
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
         Hint::Unlogged(requested) => (AnnotationKind::Unlogged, WHOLE, requested.then(String::new)),
@@ -355,6 +368,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };
-    table.annotate(topic, part, text);
+
+    table.annotate(kind, part, text);
     Ok(())
 }

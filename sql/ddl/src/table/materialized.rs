@@ -77,6 +77,7 @@ pub async fn run(
             let mut new = foreign_key::next(&table);
             new.family.materialized = Some(*populated);
             pending.put(Arc::new(new));
+
             match query {
                 Some((query, columns)) => {
                     let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
@@ -103,12 +104,14 @@ async fn store_query(
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
     let notices =
         object::define(gateway, pending, &text, session_snapshot).await.map_err(SqlError::without_position)?;
+
     let view = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
     let view = view.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
-    if view.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
+    if view.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|source| source.is_temporary()) {
         let message = "materialized views must not use temporary tables or views";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+
     let query_object = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*view).clone() };
     pending.put_object(Arc::new(query_object));
     Ok(notices)

@@ -27,12 +27,14 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     if changed.is_empty() && !is_new_default {
         return Ok(());
     }
+
     let committed = gateway.known_catalog();
     let all = pending.changes.stored(database).applied_to(&committed);
     if all.placement_rules()?.encoded_len() > RULES_BYTES_MAX {
         let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
+
     let old_default = before.default_policy()?;
     let default = all.default_policy()?;
     // The policies to check, as (what the policy applies to, old policy, new policy).
@@ -44,11 +46,13 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         let old = earlier.policy_of(table.id, &old_default)?.unwrap_or_else(|| old_default.clone());
         policies.extend(all.policy_of(table.id, &default)?.map(|new| (format!("table \"{}\"", table.name), old, new)));
     }
+
     let system = system_policy(&default, policies.iter().map(|(_, _, new)| new));
     if system != default {
         let old = system_policy(&old_default, policies.iter().map(|(_, old, _)| old));
         policies.push(("the system tables, which have as many replicas as any table".to_owned(), old, system));
     }
+
     let stores = gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
     let stays = |store: &Store| !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed);
     let stores = Vec::from_iter(stores.filter(stays));
@@ -73,9 +77,11 @@ fn new_unsatisfiable_reason(old: &PlacementPolicy, new: &PlacementPolicy, stores
     fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
         if old == new { T::default() } else { new.clone() }
     }
+
     if unsatisfiable_reason(old, stores).is_none() {
         return unsatisfiable_reason(new, stores);
     }
+
     let changed = PlacementPolicy {
         replicas: if_changed(&old.replicas, &new.replicas),
         constraints: if_changed(&old.constraints, &new.constraints),
@@ -92,6 +98,7 @@ fn unsatisfiable_reason(policy: &PlacementPolicy, stores: &[Store]) -> Option<St
     if let Some((key, value)) = labels.find(|label| !stores.iter().any(|store| has(store, *label))) {
         return Some(format!("no store has the label {key}={value}"));
     }
+
     let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
     // A policy needs one matching store per replica. If it sets no replica count, `DEFAULT_REPLICAS` applies, except
     // that a cluster with fewer stores than that needs just one.
@@ -100,7 +107,11 @@ fn unsatisfiable_reason(policy: &PlacementPolicy, stores: &[Store]) -> Option<St
         let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };
         return Some(format!("{needed} replicas need {needed} stores{which}, and the cluster has {}", allowed.len()));
     }
+
     let can_lead = allowed.iter().any(|store| leader_preference.matches(&store.labels));
+    if can_lead {
+        return None;
+    }
     let which = if constraints.is_empty() { String::new() } else { format!(" within the constraints {constraints}") };
-    (!can_lead).then(|| format!("no store{which} matches the leader preference {leader_preference}"))
+    Some(format!("no store{which} matches the leader preference {leader_preference}"))
 }

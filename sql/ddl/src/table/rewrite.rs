@@ -140,7 +140,10 @@ pub async fn rewrite(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let reader = transaction.reader(gateway, &[old]).await?;
-    transaction.txn.iter().for_each(|txn| reader.set_writer_id(txn.writer_id()));
+    if let Some(txn) = &transaction.txn {
+        reader.set_writer_id(txn.writer_id());
+    }
+
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.reset_storage(storage_id);
     if rewrite.keeps_visibility() {
@@ -150,6 +153,7 @@ pub async fn rewrite(
     for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
         rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }
+
     let mappings = rewrite.column_converters(old);
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier = RowCopier::new(
@@ -160,13 +164,15 @@ pub async fn rewrite(
         transaction.settings.clone(),
         transaction.evaluator,
     );
-    let copied = async {
+
+    let copy = async {
         let mut job = ScanJob::new(gateway, old, JobKind::TableRewrite);
         copier.copy_snapshot(&reader, &mut job).await?;
         table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {
             copier.catch_up_and_finish(reader, lock).await?;
         }
+
         for index in &copier.target.table.indexes {
             crate::constraint::validate::unique(gateway, &copier.target.table, index).await?;
         }
@@ -174,12 +180,17 @@ pub async fn rewrite(
             let txn = gateway.client().begin().await?;
             crate::constraint::exclusion::validate(&txn, &pending.catalog, &copier.target, None, transaction).await?;
         }
+
         job.succeed();
         Ok(())
     };
-    let copied = transaction.guard.run(Box::pin(copied)).await;
-    transaction.late_lock.iter().for_each(|lock| lock.fence.wants(None));
-    match copied {
+
+    let outcome = transaction.guard.run(Box::pin(copy)).await;
+    if let Some(lock) = &transaction.late_lock {
+        lock.fence.wants(None);
+    }
+
+    match outcome {
         Ok(()) => {
             pending.replace_storage(old.storage_id, copier.target.table);
             Ok(())
@@ -218,22 +229,23 @@ impl<'a> RowCopier<'a> {
         settings: FormatSettings,
         evaluator: SharedEvaluator<'a>,
     ) -> Self {
-        let keeps_visibility = rewrite.keeps_visibility();
+        let keeps_xmin = rewrite.keeps_visibility();
         let Rewrite { new, sources, checks } = rewrite;
-        let from = TableCodec::new(old);
+        let source_codec = TableCodec::new(old);
         let target = Target::for_rewrite(Arc::new(new), checks);
-        let drawn = vec![Vec::new(); sources.len()];
+        let sequence_values = vec![Vec::new(); sources.len()];
+
         RowCopier {
             gateway,
             backend,
             old,
-            source_codec: from,
+            source_codec,
             target,
             sources,
             settings,
             evaluator,
-            sequence_values: drawn,
-            keeps_xmin: keeps_visibility,
+            sequence_values,
+            keeps_xmin,
             old_row: vec![Datum::Null; old.columns.len()],
         }
     }
@@ -246,20 +258,23 @@ impl<'a> RowCopier<'a> {
         if statistics.is_some() {
             writer.draw_sample();
         }
+
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             self.copy_rows(&mut writer, &page.rows).await?;
             job.advance(page.rows.len()).await?;
         }
-        for (source, left) in self.sources.iter().zip(&self.sequence_values) {
+
+        for (source, unused_values) in self.sources.iter().zip(&self.sequence_values) {
             // If the sequence was created together with the new column, no other transaction can have used it. So
             // rewind the sequence to its first unused value, to avoid a gap.
-            if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
+            if let (Source::Drawn(sequence), Some(next)) = (source, unused_values.last())
                 && !sequence.published
             {
                 store::sequence::set_value(client, sequence, *next, false).await?;
             }
         }
+
         writer.finish().await.map_err(not_created)?;
         let Some((before, sample)) = statistics.zip(writer.into_sample()) else { return Ok(()) };
         self.gateway.statistics().follow_rewrite(before, &self.target.table, sample).await
@@ -274,8 +289,10 @@ impl<'a> RowCopier<'a> {
     /// Converts the stored keys and values of some rows of the old table, and adds them to `writer`.
     pub(crate) async fn copy_rows(&mut self, writer: &mut BulkWriter, rows: &[(Bytes, Bytes)]) -> SqlResult<()> {
         if !rows.is_empty() {
+            // The cleanup record precedes the rows, so that a crash cannot leak them.
             self.register_for_cleanup().await?;
         }
+
         for (key, value) in rows {
             let new_row = self.convert_row(key, value).await?;
             if self.keeps_xmin {
@@ -322,6 +339,8 @@ impl<'a> RowCopier<'a> {
                 break;
             }
         }
+
+        // Only a round that runs under the lock is sure to see the last write.
         lock.take(self.gateway, self.old.id).await?;
         if !self.gateway.plant().has(Planted::SkipLastCatchUp) {
             self.catch_up(&mut copied).await?;
@@ -344,23 +363,26 @@ impl<'a> RowCopier<'a> {
                     .with_hint("In a transaction block the statement locks the table first."));
             }
         }
+
         // Delete all old versions before inserting any new one, because rows may have swapped unique values.
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
             let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+
             let txn = client.begin().await?;
-            let mut deleted_keys = Vec::new();
+            let mut deletions = Vec::new();
             for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
                 let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
-                deleted_keys.push(Change {
+                deletions.push(Change {
                     old_key: key.clone(),
                     old: Vec::new(),
                     row: self.target.codec.decode(key, &value)?,
                 });
             }
-            self.target.delete(&txn, &deleted_keys, self.write_options(ConflictCheck::AtCommit)).await?;
+            self.target.delete(&txn, &deletions, self.write_options(ConflictCheck::AtCommit)).await?;
             commit(&txn).await?;
         }
+
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let mut rows = Vec::new();
             for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
@@ -368,6 +390,7 @@ impl<'a> RowCopier<'a> {
                     rows.push(self.convert_row(key, &value).await?);
                 }
             }
+
             let txn = client.begin().await?;
             self.target
                 .insert(&txn, &rows, &Default::default(), self.write_options(ConflictCheck::Read))
@@ -375,6 +398,7 @@ impl<'a> RowCopier<'a> {
                 .map_err(not_created)?;
             commit(&txn).await?;
         }
+
         *copied = now;
         Ok(keys.len())
     }
@@ -404,6 +428,7 @@ impl<'a> RowCopier<'a> {
     async fn convert_row(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         self.old_row.fill_with(Datum::default);
         self.source_codec.decode_into(key, StoredValue::Shared(value), None, &mut self.old_row)?;
+
         let mut new_row = Vec::with_capacity(self.sources.len());
         for (at, source) in self.sources.iter().enumerate() {
             new_row.push(match source {
@@ -434,6 +459,7 @@ async fn next_sequence_value(client: &kv::Client, sequence: &Sequence, drawn: &m
         *drawn = store::sequence::draw(client, sequence, DRAWN).await?.block.values().collect();
         drawn.reverse();
     }
+
     let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
     Ok(match sequence.pg_type {
         catalog::types::PgType::Int2 => Datum::Int2(value as i16),

@@ -39,6 +39,7 @@ pub fn of(
         _ => 0,
     };
     let reasons = actions.iter().fold(0, |all, action| all | reason(action));
+
     let members = if only { vec![table] } else { catalog.descendants(table.id) };
     let stored = members.into_iter().filter(|member| member.family.partitioned_by.is_none());
     let rewritten = stored
@@ -59,6 +60,7 @@ fn needs_per_row_value(
         let (catalog, exprs) = catalog.analyze_clause(table, clause, expression, session_snapshot).ok()?;
         Some(analyzer::table::volatility(&*catalog, exprs.first()?).ok()? == pg::catalog::Volatility::Volatile)
     };
+
     match &column.value {
         _ if column_type.is_some_and(|column_type| pg::types::has_constraints(column_type.pg_type.oid())) => true,
         None => column_type.is_some_and(|column_type| has_volatile_default(column_type, catalog)),
@@ -99,6 +101,7 @@ pub(crate) fn is_binary_compatible(from: ColumnType, to: ColumnType, is_utc: boo
         (oid::TIMESTAMP, oid::TIMESTAMPTZ) | (oid::TIMESTAMPTZ, oid::TIMESTAMP) => is_utc,
         _ => old == new,
     };
+
     let is_wider = old == new && old_mod >= 0 && new_mod >= old_mod;
     let takes_all = match new {
         _ if new_mod < 0 || (old, old_mod) == (new, new_mod) => true,

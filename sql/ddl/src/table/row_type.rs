@@ -23,6 +23,7 @@ pub(crate) fn load(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Option<PgTy
             return Err(SqlError::unsupported("a column whose type contains the row type of a view"));
         }
     }
+
     if pg::oids::table_of_type(oid).and_then(|id| catalog.by_id(id)).is_none() {
         return Ok(None);
     }
@@ -68,6 +69,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         if keys.any(|key| is_unfollowed(key.column_type.pg_type.oid())) {
             return Err(SqlError::unsupported("an index expression of a row type that no column of the table has"));
         }
+
         let old = before.by_id(table.id).map_or(&[][..], |old| &old.columns[..]);
         let types = table.columns.iter().map(|column| column.column_type);
         let added = types.filter(|new| old.iter().all(|old| old.column_type != *new));
@@ -81,6 +83,9 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             parts.push(id);
         }
     }
-    parts.into_iter().for_each(|id| pending.record_base_descriptor(id));
+
+    for id in parts {
+        pending.record_base_descriptor(id);
+    }
     Ok(())
 }

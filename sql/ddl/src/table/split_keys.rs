@@ -53,10 +53,12 @@ impl SplitIndex {
             let shard_starts = shard_starts(codec.form());
             codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: KeyEncoding::Entries(codec) })
         };
+
         if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
             let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
             return secondary(columns.collect(), IndexCodec::new(table, index));
         }
+
         if let Some(index) = table.expression_indexes.iter().find(|index| Some(&*index.name) == name) {
             if index.entries != IndexEntryKind::Values {
                 return Err(SqlError::unsupported(format!("SPLIT of a {} index", index.method())).with_hint(
@@ -69,6 +71,7 @@ impl SplitIndex {
                 .map(|(at, key)| ColumnDescriptor::new(0, &key.expr, codec.key_type(at).unwrap_or(key.column_type)));
             return secondary(columns.collect(), codec);
         }
+
         if table.primary_key.is_none() {
             return Err(invalid_parameter_error(format!("table \"{}\" has no primary key to split by", table.name))
                 .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
@@ -124,6 +127,7 @@ fn keys_at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlR
             REGIONS_AT_MOST - 1
         )));
     }
+
     let columns = &index.columns;
     let key = |row: &Vec<Expr>| {
         if row.len() > columns.len() {
@@ -149,6 +153,7 @@ fn evenly_spaced_keys(
             "{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time"
         )));
     }
+
     if let shards @ 1.. = index.shard_starts.len() {
         if between.is_some() || count > shards {
             let message =
@@ -161,6 +166,7 @@ fn evenly_spaced_keys(
             remark: None,
         });
     }
+
     let first = &index.columns[0];
     let spread = SplittableType::from_column(first)?;
     let (low, high) = match between {
@@ -170,6 +176,7 @@ fn evenly_spaced_keys(
         }
         None => spread.range(),
     };
+
     // The range includes both ends.
     let values = high.checked_sub(low).map_or(0, |last| last.saturating_add(1));
     let regions = u128::from(regions);
@@ -179,10 +186,12 @@ fn evenly_spaced_keys(
             first.name
         )));
     }
+
     let step = |n: u128| low + values / regions * n + values % regions * n / regions;
     let inner = (1..regions).map(|n| index.key_prefix(vec![spread.datum_from_ordinal(step(n))]));
     let mut keys = inner.collect::<SqlResult<Vec<_>>>()?;
     keys.extend([index.range.start.clone(), index.range.end.clone()]);
+
     let remark = (between.is_none() && spread != SplittableType::Uuid).then_some(
         "the regions share all values of the key's type: SPLIT INTO n BETWEEN low AND high spreads those that are used",
     );

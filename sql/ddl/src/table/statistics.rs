@@ -23,6 +23,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             let now = &table.columns[at];
             old.columns.iter().any(|column| column.id == now.id && column.column_type != now.column_type)
         };
+
         for object in objects_of(&pending.catalog, table.id).filter(|_| (0..table.columns.len()).any(is_retyped)) {
             let has_target = pending
                 .catalog
@@ -39,6 +40,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             }
         }
     }
+
     if !reset.is_empty() {
         pending.put_objects(reset);
     }

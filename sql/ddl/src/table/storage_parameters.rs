@@ -101,8 +101,9 @@ pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult
         if let Some((prefix, _)) = name.split_once('.') {
             return Err(invalid_parameter_error(format!("unrecognized parameter namespace \"{prefix}\"")));
         }
-        let found = accepted.iter().find(|(candidate, _)| *candidate == name.as_str());
-        let (_, values) = found.ok_or_else(|| invalid_parameter_error(format!("unrecognized parameter \"{name}\"")))?;
+
+        let entry = accepted.iter().find(|(candidate, _)| *candidate == name.as_str());
+        let (_, values) = entry.ok_or_else(|| invalid_parameter_error(format!("unrecognized parameter \"{name}\"")))?;
         if parameters[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid_parameter_error(format!("parameter \"{name}\" specified more than once")));
         }
@@ -121,6 +122,7 @@ impl Values {
             let is_prefix = ["true", "false", "yes", "no"].iter().any(|full| full.starts_with(&word));
             !word.is_empty() && (is_prefix || ["on", "of", "off", "1", "0"].contains(&word.as_str()))
         };
+
         let (number, least, most, places) = match self {
             Text => return Ok(()),
             Duration if setting_units::duration(value).is_some_and(|ms| ms >= 1000) => return Ok(()),
@@ -136,6 +138,7 @@ impl Values {
             }
             Real(least, most) => (number.ok_or_else(|| malformed("floating point"))?, least, most, 6),
         };
+
         if (least..=most).contains(&number) {
             return Ok(());
         }

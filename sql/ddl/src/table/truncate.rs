@@ -24,6 +24,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
+
         let members = if target.only { vec![table] } else { catalog.visible_descendants(table.id) };
         for member in members {
             if !tables.iter().any(|candidate| candidate.id == member.id) {
@@ -31,6 +32,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
             }
         }
     }
+
     let notices = add_referencing_tables(catalog, &mut tables, truncate.cascade)?;
     Ok((tables, notices))
 }
@@ -52,6 +54,7 @@ pub async fn truncate(
         for (id, _) in plain.chain(computed).filter(|(_, stays)| !stays) {
             index::set_state(&mut new, id, true, false);
         }
+
         pending.replace_storage(table.storage_id, Arc::new(new));
         if truncate.restart_identity {
             sequence::restart_owned(gateway, pending, table.id).await?;
@@ -75,6 +78,7 @@ fn add_referencing_tables(
         let mut children = catalog.keys_on(&table);
         children.retain(|(_, key)| cascade || key.enforced);
         children.sort_by_key(|(child, _)| child.id);
+
         for (child, _) in children {
             if !listed_ids.insert(child.id) {
                 continue;
@@ -87,6 +91,7 @@ fn add_referencing_tables(
                     .with_detail(format!("Table \"{child}\" references \"{parent}\"."))
                     .with_hint(format!("Truncate table \"{child}\" at the same time, or use TRUNCATE ... CASCADE.")));
             }
+
             let message = format!("truncate cascades to table \"{}\"", child.name);
             notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
             tables.push(Arc::clone(child));

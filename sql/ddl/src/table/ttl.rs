@@ -52,16 +52,19 @@ fn bind(pending: &PendingDdl, table: &TableDescriptor, text: &str) -> SqlResult<
     if has_subquery(text) {
         return Err(invalid_expression_error("The expression cannot have a subquery."));
     }
+
     let bound = pending.catalog.bind(table, (TextKind::Expression, text), &pending.session_snapshot)?;
     if columns_of(&bound).iter().any(|name| table.position(name).is_none()) {
         return Err(invalid_expression_error("The expression cannot read a system column or the whole row."));
     }
+
     let table = pending.catalog.saying(table, &bound);
     let result_type = Expression::computed(&bound, &table)?.gives().pg_type;
     if result_type.below_domains() != PgType::TimestampTz {
         let name = result_type.sql_name();
         return Err(invalid_expression_error(format!("Its type must be timestamp with time zone, not {name}.")));
     }
+
     let condition = Expression::check(&expiry_condition(&bound), &table)?;
     if condition.is_volatile() || condition.calls_users() || needs_session(&bound) {
         return Err(invalid_expression_error("Its functions must be built in, not volatile, and need no session."));
@@ -76,6 +79,7 @@ pub(crate) fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlRe
     if table.is_temporary() || table.family.materialized.is_some() {
         return Err(SqlError::unsupported("row-level TTL for a temporary table or a materialized view"));
     }
+
     let types = table.read_by(text).into_iter().map(|at| table.columns[at].column_type.pg_type.oid());
     let types = Vec::from_iter(types.flat_map(|oid| catalog.parts_of_type(oid)));
     let is_foreign = |address: &pg::Address| {

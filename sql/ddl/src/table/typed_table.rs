@@ -32,14 +32,18 @@ fn wrong_kind_error<T>(message: impl Into<String>) -> SqlResult<T> {
 fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
     let named_type = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
     let oid = type_name::resolve(&named_type, catalog)?.pg_type.oid();
-    match object_of(oid).is_some() && catalog.shared().type_of(oid).is_some_and(|row| row.relation().is_some()) {
-        true => Ok(oid),
-        false if catalog.shared().type_of(oid).is_some_and(|row| row.relation().is_some()) => {
-            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("type {name} is the row type of another table"))
-                .with_detail("A typed table must use a stand-alone composite type created with CREATE TYPE."))
-        }
-        false => wrong_kind_error(format!("type {name} is not a composite type")),
+
+    if catalog.shared().type_of(oid).is_none_or(|row| row.relation().is_none()) {
+        return wrong_kind_error(format!("type {name} is not a composite type"));
     }
+    if object_of(oid).is_none() {
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("type {name} is the row type of another table"),
+        )
+        .with_detail("A typed table must use a stand-alone composite type created with CREATE TYPE."));
+    }
+    Ok(oid)
 }
 
 /// Returns the attributes of the composite type with this object id. Fails with 0A000 if one has a collation of its own.
@@ -70,6 +74,7 @@ pub(crate) fn with_type_columns<'a>(
         if error.sqlstate == SqlState::UNDEFINED_OBJECT { error.at(create.positions.of_type) } else { error }
     };
     let attributes = attributes(resolve_composite_type(composite_name, catalog).map_err(located)?, catalog)?;
+
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
         if attributes.iter().all(|(candidate, ..)| candidate != name) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
@@ -79,6 +84,7 @@ pub(crate) fn with_type_columns<'a>(
             return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
         }
     }
+
     let column = |(name, oid, type_mod): (String, u32, i32)| {
         let options = create.columns.iter().find(|column| column.name == name).cloned().unwrap_or_default();
         ColumnDefinition { name, type_name: Some(TypeName::Resolved(oid, type_mod)), collation: None, ..options }
@@ -128,6 +134,7 @@ pub(crate) fn set_type(
         Some(_) if !table.family.parents.is_empty() => return wrong_kind_error("typed tables cannot inherit"),
         _ => {}
     }
+
     let mut new = foreign_key::next(table);
     record_of_type(&mut new, composite_name, &pending.catalog)?;
     pending.put(Arc::new(new));
@@ -169,7 +176,7 @@ pub(crate) fn locks_for_type_change(catalog: &CatalogSnapshot, type_id: u32) -> 
 /// After ALTER TYPE has changed the attributes of `old`, changes the columns of its tables alike. Fails with 2BP01 if
 /// there are any and the statement lacks CASCADE.
 pub(crate) async fn propagate_type_change(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &CatalogSnapshot,
     old: &catalog::Object,
@@ -185,13 +192,14 @@ pub(crate) async fn propagate_type_change(
             SqlError::new(SqlState("2BP01"), message).with_hint("Use ALTER ... CASCADE to alter the typed tables too.")
         );
     }
+
     let actions = alter_actions_for_diff([before, &pending.catalog], old.id)?;
     for table in tables {
         pending.catalog.check_owner(&Securable::table(&table))?;
         // A table refuses changes of its columns while it has a type.
         let of_type = table.family.of_type().map(|oid| oid.to_string());
         let untyped = with_type(pending, &table, None);
-        Box::pin(alter_table::run_subcommands(place, pending, &untyped, false, &actions)).await?;
+        Box::pin(alter_table::run_subcommands(scope, pending, &untyped, false, &actions)).await?;
         with_type(pending, &table, of_type);
     }
     Ok(())
@@ -210,17 +218,19 @@ pub(crate) fn alter_actions_for_diff(versions: [&CatalogSnapshot; 2], type_id: u
     let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
         Ok(attributes_of(type_id, catalog)?
             .into_iter()
-            .map(|one| (one.number, (one.name, one.ty, one.typmod)))
+            .map(|attribute| (attribute.number, (attribute.name, attribute.ty, attribute.typmod)))
             .collect())
     });
     let old = old?;
     let new = new?;
+
     let dropped = old.iter().filter(|(number, _)| !new.contains_key(*number));
     let mut actions = Vec::from_iter(dropped.map(|(_, (name, ..))| AlterAction::DropColumn {
         name: name.clone(),
         if_exists: false,
         cascade: true,
     }));
+
     for (number, (name, oid, type_mod)) in new {
         let type_name = TypeName::Resolved(oid, type_mod);
         actions.push(match old.get(&number) {
@@ -247,6 +257,7 @@ pub fn check_types(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<
     if changed.is_empty() {
         return Ok(());
     }
+
     for table in pending.catalog.tables() {
         if let Some(oid) = table.family.of_type().filter(|oid| object_of(*oid).is_some_and(|id| changed.contains(&id)))
             && check_columns(table, &attributes(oid, &pending.catalog)?).is_err()
