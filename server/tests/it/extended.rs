@@ -113,12 +113,14 @@ async fn every_error_of_a_message_fails_the_transaction() {
     session.run("CREATE TABLE t (a int)").await;
     session.send(&[parse("s", "SELECT 1"), sync()].concat()).await;
     session.until_ready().await;
+
     let insert = [parse("", "INSERT INTO t VALUES (1)"), bind("", "", &[], false), execute("", 0)].concat();
     let faults = [
         (parse("s", "SELECT 2"), "42P05"),
         (bind("p", "s", &[], false).repeat(2), "42P03"),
         (describe('X', "s"), "08P01"),
     ];
+
     for (fault, sqlstate) in faults {
         for in_block in [false, true] {
             session.run(if in_block { "BEGIN" } else { "" }).await;

@@ -45,9 +45,11 @@ async fn who_knows_the_password_has_a_session() {
     let port = Port::open().await;
     let log_in = |user, password| psql(&port, user, password, "sslmode=disable");
     assert_eq!(log_in("postgres", ""), Ok("postgres".to_owned()), "nobody has a password yet");
+
     let mut session = with_passwords(&port).await;
     assert_eq!(log_in("ann", "pencil"), Ok("ann".to_owned()));
     assert_eq!(log_in("postgres", "crayon"), Ok("postgres".to_owned()));
+
     let refused = |user, password, reason: &str| {
         let error = log_in(user, password).expect_err("nobody is let in");
         assert!(error.ends_with(reason), "{user}, {password}: {error}");
@@ -60,11 +62,14 @@ async fn who_knows_the_password_has_a_session() {
     say(&mut session, &["ALTER ROLE ann VALID UNTIL '2001-01-01'", "CREATE ROLE bob SUPERUSER LOGIN"]).await;
     failed("ann", "pencil");
     failed("bob", "pencil");
+
     say(&mut session, &["ALTER ROLE ann VALID UNTIL 'infinity' NOLOGIN"]).await;
     refused("ann", "pencil", "role \"ann\" is not permitted to log in");
     failed("ann", "Pencil");
+
     say(&mut session, &["DROP ROLE ann"]).await;
     failed("ann", "pencil");
+
     say(&mut session, &["ALTER ROLE postgres PASSWORD NULL"]).await;
     assert_eq!(log_in("postgres", ""), Ok("postgres".to_owned()), "nobody has a password any more");
     refused("ann", "", "role \"ann\" does not exist");

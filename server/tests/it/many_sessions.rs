@@ -39,10 +39,12 @@ async fn wait_until(session: &mut Client, condition: &str) {
 async fn a_thousand_sessions_wait_inside_of_triggers_and_all_finish() {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).expect("the soft limit can be raised");
+
     let port = Port::open_with(ListenerConfig { max_connections: SESSIONS + 2, ..patient() }).await;
     let mut holder = port.session().await;
     holder.run(SCHEMA).await;
     holder.run("BEGIN; UPDATE total SET events = 0 WHERE id = 1").await;
+
     let mut sessions = Vec::new();
     for id in 1..=SESSIONS {
         let mut session = port.session().await;

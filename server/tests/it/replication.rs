@@ -214,22 +214,27 @@ async fn a_stream_resumes_after_what_was_flushed() {
     let mut client = with_slot(&port).await;
     start(&mut client, START).await;
     assert_eq!(error(&mut replication_connection(&port).await, START).await, "55006");
+
     session.run("INSERT INTO t VALUES (1)").await;
     session.run("UPDATE t SET b = 'b'").await;
     session.run("DELETE FROM t").await;
     let first = transaction(&mut client).await;
     let second = transaction(&mut client).await;
     assert_eq!((&*first.0, &*second.0), ("BRIC", "BUC"));
+
     client.send(&[feedback(first.1, false), feedback(0, false)].concat()).await;
     let answer = stop(&mut client).await;
     assert_eq!(kinds(&answer), "cCCZ");
     assert_eq!((&answer[1].body[..], &answer[2].body[..]), (&b"COPY 0\0"[..], &b"START_REPLICATION\0"[..]));
+
     start(&mut client, START).await;
     assert_eq!(transaction(&mut client).await, ("BRUC".to_owned(), second.1));
     stop(&mut client).await;
+
     start(&mut client, &START.replace("0/0", &format!("{:X}/{:X}", second.1 >> 32, second.1 as u32))).await;
     let (types, end) = transaction(&mut client).await;
     assert_eq!(types, "BRDC");
+
     client.send(&[feedback(end, false), frame(b'X', b"")].concat()).await;
     client.until_closed().await;
     assert_eq!(value(&mut session, &is_confirmed(end)).await, "t");

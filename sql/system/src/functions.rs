@@ -176,6 +176,7 @@ pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) ->
     if name == "format_type" {
         return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
     }
+
     let is = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |begin| name.starts_with(begin));
     let Some((_, body)) = FUNCTIONS.iter().chain(definitions::FUNCTIONS).find(|(pattern, _)| is(pattern)) else {
         return privilege_inquiry::call(name, snapshot, arguments);
@@ -214,14 +215,16 @@ impl FunctionCatalog {
             }
             Some(_) => return Ok(Datum::Null),
         };
+
         let object = as_oid(oid);
-        let is_it = |Description { subject: described_subject, .. }: &Description| {
+        let is_match = |Description { subject: described_subject, .. }: &Description| {
             Some(described_subject.oid) == object
                 && i64::from(described_subject.column) == column
                 && class.is_none_or(|class| class == described_subject.class)
         };
+
         let comment_text =
-            user_objects::descriptions(&self.0, object)?.into_iter().find(is_it).map(|description| description.text);
+            user_objects::descriptions(&self.0, object)?.into_iter().find(is_match).map(|description| description.text);
         let comment_text = comment_text.or_else(|| user_objects::builtin_description(object?, class, column));
         Ok(comment_text.map_or(Datum::Null, Datum::text))
     }
@@ -267,10 +270,12 @@ impl FunctionCatalog {
         if let Some(table) = self.table_of(relation) {
             return Ok(table.replica_identity_index().map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)));
         }
+
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(Datum::Null) };
         let oid = as_oid(relation).unwrap_or(0);
         let row = classes.find("oid", &Value::Oid(oid)).and_then(|mut rows| rows.pop());
         let row = row.ok_or_else(|| SqlError::internal(format!("could not open relation with OID {oid}")))?;
+
         let values = &classes.rows()[row];
         let kind = match classes.place("relkind").map(|at| &values[at]) {
             Some(Value::Char(b'i' | b'I')) => "indexes",
@@ -303,6 +308,7 @@ impl FunctionCatalog {
         if self.toast_of(datum).is_some() {
             return false;
         }
+
         let relation = self.owning_table(datum);
         let view = as_oid(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
         let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == as_oid(datum)));
@@ -317,13 +323,12 @@ impl FunctionCatalog {
                     || as_oid(datum).and_then(crate::relations::system_indexes::find).is_some();
             }
         };
-        self.is_on_search_path(schema)
-            && !self
-                .0
-                .searched()
-                .schemas()
-                .take_while(|searched| searched != schema)
-                .any(|before| self.0.has_relation(before, name))
+
+        if !self.is_on_search_path(schema) {
+            return false;
+        }
+        let mut earlier_schemas = self.0.searched().schemas().take_while(|searched| searched != schema);
+        !earlier_schemas.any(|earlier| self.0.has_relation(earlier, name))
     }
 
     /// `format_type`: returns a type's name and modifier, schema-qualified if the search path requires it.
@@ -384,16 +389,19 @@ impl FunctionCatalog {
 
     fn serial_sequence(&self, table: &Datum, column: &Datum) -> SqlResult<Datum> {
         let (Datum::Text(table), Datum::Text(column)) = (table, column) else { return Ok(Datum::Null) };
-        let found = pg::oids::id_of(oids::relation(&self.0, table.as_str())?).and_then(|id| self.0.by_id(id));
-        let found = found.ok_or_else(|| {
+        let descriptor = pg::oids::id_of(oids::relation(&self.0, table.as_str())?).and_then(|id| self.0.by_id(id));
+        let descriptor = descriptor.ok_or_else(|| {
             SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.as_str()))
         })?;
+
         if catalog::access::SYSTEM_COLUMNS.contains(&column.as_str()) {
             return Ok(Datum::Null);
         }
-        let at =
-            found.position(column.as_str()).ok_or_else(|| SqlError::undefined_column(column.as_str(), &found.name))?;
-        let owner = Owner { table: found.id, column: found.columns[at].id };
+
+        let position = descriptor
+            .position(column.as_str())
+            .ok_or_else(|| SqlError::undefined_column(column.as_str(), &descriptor.name))?;
+        let owner = Owner { table: descriptor.id, column: descriptor.columns[position].id };
         let owned = self.0.sequences().find(|sequence| sequence.owner == Some(owner));
         Ok(owned.map_or(Datum::Null, |sequence| {
             Datum::text(format!("{}.{}", quoted(&sequence.schema), quoted(&sequence.name)))

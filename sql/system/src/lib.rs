@@ -93,12 +93,15 @@ pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlRe
             Some((_, rows)) => Some(pg::catalog::with_current(&(Arc::clone(snapshot) as _), || rows(snapshot))?),
             None => builtin::fixed(name),
         };
+
         match (&mut table, name) {
             (Some(table), "pg_index") => table.extend(relations::system_indexes::INDEXES.clone()),
             (Some(table), "pg_constraint") => table.extend(relations::system_indexes::CONSTRAINTS.clone()),
             _ => {}
         }
-        table.iter_mut().for_each(|table| _ = access::privileges::fill(snapshot, name, table));
+        if let Some(table) = &mut table {
+            access::privileges::fill(snapshot, name, table);
+        }
         Ok(table)
     })
 }

@@ -58,6 +58,7 @@ pub(super) fn add_row_lock(
         (None, None) => format_key(catalog, tables, &lock.key),
     };
     let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| transaction_label(*holder)).collect();
+
     rows.push(&[
         ("transaction", text(transaction_label(lock.owner))),
         ("pid", owners.pid(lock.owner)),
@@ -78,6 +79,7 @@ pub(super) fn add_safe_snapshot_wait(rows: &mut SystemTable, store: StoreId, ses
     if waits_for.is_empty() {
         return;
     }
+
     rows.push(&[
         ("transaction", text(transaction_label(session.transaction))),
         ("pid", int4(session.pid as i32)),
@@ -108,12 +110,20 @@ fn add_pg_advisory_lock(rows: &mut SystemTable, lock: &RowLockStatus, locked: Na
 }
 
 /// Adds a row to `pg_locks` for each mode of a table lock that is held or awaited. `database` is the oid of its database.
-pub(super) fn add_pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, database: &Datum) {
-    if used.table == PREPARED_TRANSACTIONS {
+pub(super) fn add_pg_table_lock(
+    rows: &mut SystemTable,
+    table_use: &TableUse,
+    catalog: &CatalogSnapshot,
+    database: &Datum,
+) {
+    if table_use.table == PREPARED_TRANSACTIONS {
         return;
     }
-    let relation_oid = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
-    let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
+
+    let relation_oid =
+        if catalog.object(table_use.table).is_some() { oids::view(table_use.table) } else { oids::of(table_use.table) };
+    let stored =
+        catalog.by_id(table_use.table).filter(|table| table.family.partitioned_by.is_none() && !table_use.waits);
     // A lock for reading or writing a table also protects the table's indexes.
     let relations = |mode: Mode| {
         let indexes = stored.into_iter().filter(move |_| !mode.is_strong()).flat_map(|table| oids::indexes(table));
@@ -121,18 +131,20 @@ pub(super) fn add_pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog
             std::iter::once(relation_oid).chain(indexes.map(|(index, _)| index)).map(|relation| (mode, relation)),
         )
     };
-    let transaction = if used.transaction == 0 { Datum::Null } else { text(transaction_label(used.transaction)) };
-    for (mode, relation) in Modes::from_bits(used.modes as u8).iter().flat_map(relations) {
+
+    let transaction =
+        if table_use.transaction == 0 { Datum::Null } else { text(transaction_label(table_use.transaction)) };
+    for (mode, relation) in Modes::from_bits(table_use.modes as u8).iter().flat_map(relations) {
         rows.push(&[
             ("locktype", text("relation")),
             ("database", database.clone()),
             ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
-            ("pid", if used.pid == PREPARED_PID { Datum::Null } else { int4(used.pid as i32) }),
+            ("pid", if table_use.pid == PREPARED_PID { Datum::Null } else { int4(table_use.pid as i32) }),
             ("mode", text(mode.pg_name())),
-            ("granted", truth(!used.waits)),
+            ("granted", truth(!table_use.waits)),
             // `fastpath`: locks for reads and DML are granted by the session's gateway, without other nodes.
-            ("fastpath", truth(!mode.is_strong() && !used.waits)),
+            ("fastpath", truth(!mode.is_strong() && !table_use.waits)),
         ]);
     }
 }
@@ -140,9 +152,10 @@ pub(super) fn add_pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog
 /// Adds the rows of `pg_locks` for a prepared transaction: its table locks, and the lock on its id.
 pub(super) fn add_pg_prepared_locks(rows: &mut SystemTable, record: &PreparedRecord, catalog: &CatalogSnapshot) {
     let database = Datum::Oid(oids::database(record.database));
-    for used in &record.table_locks {
-        add_pg_table_lock(rows, used, catalog, &database);
+    for table_use in &record.table_locks {
+        add_pg_table_lock(rows, table_use, catalog, &database);
     }
+
     rows.push(&[
         ("locktype", text("transactionid")),
         ("transactionid", text((record.xid as u32).to_string())),
@@ -167,22 +180,29 @@ pub(super) fn add_pg_transaction_locks(
     uses: &[TableUse],
     prepared: &[PreparedRecord],
 ) {
-    let open = Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
+    let open_sessions =
+        Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
     let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
     let id_of = |transaction: u64| {
-        let assigned_id =
-            open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
+        let assigned_id = open_sessions
+            .iter()
+            .find(|session| session.transaction == transaction)
+            .and_then(|session| assigned(session));
         let prepared_id = prepared.iter().find(|record| record.start_ts == transaction).map(|record| record.xid as u32);
         text(assigned_id.or(prepared_id).unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
+
     let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_row_lock(lock));
     let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));
-    let writes = |used: &&TableUse| !used.waits && Modes::from_bits(used.modes as u8).cover(Mode::RowExclusive);
-    writers.extend(uses.iter().filter(writes).map(|used| used.transaction));
+    let writes =
+        |table_use: &&TableUse| !table_use.waits && Modes::from_bits(table_use.modes as u8).cover(Mode::RowExclusive);
+    writers.extend(uses.iter().filter(writes).map(|table_use| table_use.transaction));
+
     let awaited =
         on_rows().filter(|lock| !lock.granted).filter_map(|lock| Some((lock.owner, *lock.waits_for.first()?)));
     let awaited = BTreeMap::from_iter(awaited);
-    for session in &open {
+
+    for session in &open_sessions {
         let mut push = |kind: &'static str, id: Datum, granted: bool| {
             rows.push(&[
                 ("locktype", text(kind)),
@@ -194,6 +214,7 @@ pub(super) fn add_pg_transaction_locks(
                 ("fastpath", truth(kind == "virtualxid")),
             ]);
         };
+
         push("virtualxid", text(transaction_label(session.transaction)), true);
         if assigned(session).is_some() || writers.contains(&session.transaction) {
             push("transactionid", id_of(session.transaction), true);
@@ -216,12 +237,14 @@ pub(super) fn add_pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: 
             RowLockMode::Update | RowLockMode::KeyWrite => "AccessExclusiveLock",
         }
     }
+
     if let Some(name) = Name::of_queue(&lock.key) {
         return add_pg_advisory_lock(rows, lock, name, owners);
     }
     if lock.granted || !is_row_lock(lock) {
         return;
     }
+
     let relation = table_containing_key(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
     rows.push(&[
         ("locktype", text("tuple")),

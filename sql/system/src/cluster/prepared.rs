@@ -18,6 +18,7 @@ pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalo
         if client.prepared_state(&record.txn()).await? != PreparedState::Prepared {
             continue;
         }
+
         let database = catalog.databases().find(|database| database.id == record.database);
         rows.push(&[
             ("transaction", text((record.xid as u32).to_string())),

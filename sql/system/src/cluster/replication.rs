@@ -93,6 +93,7 @@ pub(super) async fn add_sender_rows(
             ("usename", text(&session.user)),
             ("application_name", text(&session.application_name)),
         ]);
+
         if can_see_activity(catalog, session) {
             rows.amend(&client_columns(session));
         }
@@ -106,6 +107,7 @@ pub(super) async fn add_sender_rows(
 fn set_sender_progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
     let state = sender.map_or("startup", |sender| if sender.is_streaming { "streaming" } else { "catchup" });
     let sender = sender.unwrap_or_default();
+
     // As in PostgreSQL, a client that has reported every message has no lag.
     let lag = |reported: u64| {
         if (1..sender.last_transaction_end).contains(&reported) {
@@ -114,6 +116,7 @@ fn set_sender_progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
             Datum::Null
         }
     };
+
     rows.amend(&[
         ("state", text(state)),
         ("sent_lsn", lsn_datum(sender.sent)),

@@ -53,6 +53,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
     let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
     let pd = &**client.pd();
     let mut rows = empty_table(view);
+
     match view {
         View::Regions => {
             let busy = BTreeMap::from_iter(pd.operators(false).await?.iter().map(|op| (op.region_id, op.id)));
@@ -60,13 +61,18 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 add_region_row(&mut rows, &status, catalog, tables, &busy);
             }
         }
-        View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| add_peer_rows(&mut rows, status)),
+        View::RegionPeers => {
+            for status in &all_regions(pd).await? {
+                add_peer_rows(&mut rows, status);
+            }
+        }
         View::Placement => add_placement_rows(&mut rows, catalog, pd).await?,
         View::Stores => add_store_rows(&mut rows, pd).await?,
         View::Operators => add_operator_rows(&mut rows, pd).await?,
         View::Statements => {
-            let statements = gateway::statement_statistics::fetch(client).await?;
-            statements.iter().for_each(|status| super::statements::add_statement_row(&mut rows, catalog, status));
+            for status in gateway::statement_statistics::fetch(client).await?.iter() {
+                super::statements::add_statement_row(&mut rows, catalog, status);
+            }
         }
         View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
         View::PreparedTransactions => super::prepared::add_rows(&mut rows, client, catalog).await?,
@@ -96,6 +102,7 @@ async fn add_session_rows(
 ) -> Result<(), SqlError> {
     let gateways = client.gateways().await?;
     let locks = client.row_locks().await?;
+
     let mut sessions = Vec::new();
     let mut uses = Vec::new();
     for (store, gateway) in gateways {
@@ -103,6 +110,7 @@ async fn add_session_rows(
         uses.extend(gateway.uses);
     }
     let owners = LockOwners::from_sessions(&sessions);
+
     match view {
         View::Locks => {
             for (store, lock) in &locks {
@@ -114,11 +122,15 @@ async fn add_session_rows(
         }
         View::PgLocks => {
             let prepared = catalog::store::prepared::read_all(client).await?;
-            locks.iter().for_each(|(_, lock)| locks::add_pg_lock(rows, lock, tables, &owners));
-            for used in &uses {
-                locks::add_pg_table_lock(rows, used, catalog, &owners.database(used.pid));
+            for (_, lock) in &locks {
+                locks::add_pg_lock(rows, lock, tables, &owners);
             }
-            prepared.iter().for_each(|record| locks::add_pg_prepared_locks(rows, record, catalog));
+            for table_use in &uses {
+                locks::add_pg_table_lock(rows, table_use, catalog, &owners.database(table_use.pid));
+            }
+            for record in &prepared {
+                locks::add_pg_prepared_locks(rows, record, catalog);
+            }
             locks::add_pg_transaction_locks(rows, &sessions, &locks, &uses, &prepared);
         }
         View::Transactions => sessions::add_transaction_rows(rows, &sessions, &locks),
@@ -139,16 +151,16 @@ fn add_namespace_grant_rows(rows: &mut SystemTable, roles: &catalog::Roles) {
 }
 
 async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {
-    let mut all = Vec::new();
+    let mut regions = Vec::new();
     let mut range = KeyRange::default();
     loop {
         let page = pd.regions(&range, PAGE).await?;
-        let full = page.len() == PAGE as usize;
+        let is_full = page.len() == PAGE as usize;
         let end = page.last().and_then(|s| Some(s.region.as_ref()?.range.as_ref()?.end_key.clone()));
-        all.extend(page);
+        regions.extend(page);
         match end {
-            Some(end) if full && !end.is_empty() => range.start = end,
-            _ => return Ok(all),
+            Some(end) if is_full && !end.is_empty() => range.start = end,
+            _ => return Ok(regions),
         }
     }
 }
@@ -189,12 +201,14 @@ fn add_region_row(
     let epoch = region.epoch.unwrap_or_default();
     let load = status.load.unwrap_or_default();
     let table = table_containing_key(tables, &range.start_key);
+
     // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
     let inside = |t: &&Table| keyspace::table_range(keyspace::SQL_KEYSPACE, t.storage_id).intersect(&whole).is_some();
-    let mut here: Vec<_> = tables.iter().filter(inside).collect();
-    here.sort_by_key(|t| t.storage_id);
-    let names: Vec<_> = here.into_iter().map(|t| t.shown_name()).collect();
+    let mut overlapping_tables: Vec<_> = tables.iter().filter(inside).collect();
+    overlapping_tables.sort_by_key(|t| t.storage_id);
+    let names: Vec<_> = overlapping_tables.into_iter().map(|t| t.shown_name()).collect();
+
     let RegionPlacement { policy, violations } = status.placement.as_deref().cloned().unwrap_or_default();
     let index = table.filter(|_| range.start_key.len() >= keyspace::PREFIX_LEN).and_then(|t| {
         let secondary = index_name(t, &range.start_key).map(str::to_owned);
@@ -202,6 +216,7 @@ fn add_region_row(
     });
     let visible =
         |key: &[u8]| text(hex(visible_part(catalog, table_containing_key(tables, key).map(|table| &**table), key)));
+
     rows.push(&[
         ("region_id", int_datum(region.id)),
         ("start_key", visible(&range.start_key)),
@@ -254,12 +269,15 @@ async fn add_placement_rows(
         ]);
         rows.amend(&policy_columns(policy));
     };
+
     let default = catalog.default_policy()?;
     push("cluster", None, &(&default).into());
+
     // The system tables' placement policy cannot be computed from one database's catalog. The cluster's first region
     // has the same policy, so report that region's.
     let first = pd.regions(&KeyRange::default(), 1).await?.pop();
     push("system", None, &first.and_then(|status| status.placement?.policy).unwrap_or_default());
+
     for table in catalog.tables() {
         if let Some(policy) = catalog.policy_of(table.id, &default)? {
             push("table", Some(table), &(&policy).into());
@@ -279,6 +297,7 @@ fn add_peer_rows(rows: &mut SystemTable, status: &RegionStatus) {
             PeerRole::DemotingVoter => "demoting voter",
         };
         let behind = progress.map(|p| status.committed_index.saturating_sub(p.matched));
+
         rows.push(&[
             ("region_id", int_datum(status.region.as_ref().map_or(0, |r| r.id))),
             ("peer_id", int_datum(peer.id)),
@@ -299,6 +318,7 @@ async fn add_store_rows(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), S
         let state = StoreState::try_from(store.state).unwrap_or(StoreState::Up).as_str_name();
         let labels: BTreeMap<_, _> = store.labels.iter().collect();
         let labels: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+
         rows.push(&[
             ("store_id", int_datum(store.id)),
             ("address", text(&store.address)),

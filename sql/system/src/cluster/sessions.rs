@@ -90,16 +90,20 @@ pub(super) fn add_activity_rows(
 ) {
     let waiting: BTreeSet<u64> = locks.iter().filter(|(_, lock)| !lock.granted).map(|(_, lock)| lock.owner).collect();
     for (_, session) in sessions {
-        let wait_event = match () {
-            () if waiting.contains(&session.transaction) => Some(("Lock", "tuple")),
-            () if waiting.contains(&session.advisory_owner) => Some(("Lock", "advisory")),
-            () if !session.safe_snapshot_blockers.is_empty() => Some(("IPC", "SafeSnapshot")),
-            () => match session.admission_wait() {
+        let wait_event = if waiting.contains(&session.transaction) {
+            Some(("Lock", "tuple"))
+        } else if waiting.contains(&session.advisory_owner) {
+            Some(("Lock", "advisory"))
+        } else if !session.safe_snapshot_blockers.is_empty() {
+            Some(("IPC", "SafeSnapshot"))
+        } else {
+            match session.admission_wait() {
                 AdmissionWait::Cpu => Some(("Admission", "CPU")),
                 AdmissionWait::Memory => Some(("Admission", "Memory")),
                 AdmissionWait::None => None,
-            },
+            }
         };
+
         let role = catalog.roles().named(&session.user).map(|role| role.oid);
         let public = [
             ("datid", Datum::Oid(oids::database(session.database_id))),
@@ -121,6 +125,7 @@ pub(super) fn add_activity_rows(
         ];
         let private = [&client_columns(session)[..], &private[..]].concat();
         let hidden = [("query", text("<insufficient privilege>"))];
+
         rows.push(&[&public[..], if can_see_activity(catalog, session) { &private[..] } else { &hidden[..] }].concat());
     }
 }
@@ -148,6 +153,7 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
         _ => progress.index == 0 && progress.command.starts_with("COPY") == (view == View::CopyProgress),
     };
     let Some(progress) = session.progress.as_ref().filter(is_shown) else { return };
+
     let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { oids::of(id) });
     let mut row = vec![
         ("pid", int4(session.pid as i32)),
@@ -157,7 +163,9 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
     if can_see_activity(catalog, session) {
         let phase = if progress.rows == 0 { "initializing" } else { "building index" };
         row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
-        row.extend((view == View::CopyProgress).then(|| ("tuples_excluded", int_datum(progress.excluded_rows))));
+        if view == View::CopyProgress {
+            row.push(("tuples_excluded", int_datum(progress.excluded_rows)));
+        }
         row.extend(match view {
             View::RewriteProgress => [
                 ("phase", text("writing new heap")),
@@ -176,6 +184,7 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
             ],
         });
     }
+
     rows.push(&row);
 }
 

@@ -77,14 +77,15 @@ impl<'a> SubscriptionOverview<'a> {
     async fn read_all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<SubscriptionOverview<'a>>> {
         let subscriptions = Vec::from_iter(catalog.subscriptions());
         let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
-        let mut all = Vec::new();
+
+        let mut overviews = Vec::new();
         for (object, subscription) in subscriptions {
             let mut report = state::report(txn, object.id).await?;
             let mut tables = state::tables(txn, object.id).await?;
             tables.retain(|state| catalog.by_id(state.table).is_some());
+
             let name = origin_name(object.id);
-            let found = origins.iter().find(|origin| origin.name == name);
-            let progress = match found {
+            let progress = match origins.iter().find(|origin| origin.name == name) {
                 Some(origin) => origin.progress(txn).await?.unwrap_or_default(),
                 None => {
                     report.failure = Some(Failure {
@@ -96,9 +97,10 @@ impl<'a> SubscriptionOverview<'a> {
                     Progress::default()
                 }
             };
-            all.push(SubscriptionOverview { object, is_enabled: subscription.enabled, report, progress, tables });
+
+            overviews.push(SubscriptionOverview { object, is_enabled: subscription.enabled, report, progress, tables });
         }
-        Ok(all)
+        Ok(overviews)
     }
 
     /// Returns the process id of the worker, if it is running.
@@ -115,10 +117,14 @@ impl<'a> SubscriptionOverview<'a> {
     /// Returns the lag at the time of `txn`.
     fn lag(&self, txn: &Txn) -> Option<Duration> {
         let activity = &self.report.activity;
+        if activity.measured_us == 0 {
+            return None;
+        }
+
+        let lag = Duration::from_micros(activity.lag_us);
         let age = Duration::from_micros((txn.start_ts().physical_ms() * 1000).saturating_sub(activity.measured_us));
         let is_stale = age > STALE_AFTER || activity.pid == 0;
-        (activity.measured_us > 0)
-            .then(|| Duration::from_micros(activity.lag_us) + if is_stale { age } else { Duration::ZERO })
+        Some(if is_stale { lag + age } else { lag })
     }
 
     fn state(&self, is_running: bool) -> &'static str {
@@ -151,10 +157,9 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         }
         "pg_subscription_rel" => {
             if let Some(catalog) = databases.first() {
-                SubscriptionOverview::read_all(txn, catalog)
-                    .await?
-                    .iter()
-                    .for_each(|overview| add_table_rows(&mut rows, overview));
+                for overview in &SubscriptionOverview::read_all(txn, catalog).await? {
+                    add_table_rows(&mut rows, overview);
+                }
             }
         }
         _ => {
@@ -212,6 +217,7 @@ fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, 
     let activity = &overview.report.activity;
     let names = [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))];
     rows.push(&names);
+
     let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
     let position =
         lsn_datum(if activity.sent_us == 0 { 0 } else { activity.position.max(overview.progress.remote_lsn) });
@@ -224,6 +230,7 @@ fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, 
         ("latest_end_lsn", position),
         ("latest_end_time", timestamp_datum(activity.sent_us)),
     ]);
+
     if activity.copied_table != 0 {
         rows.push(&names);
         rows.amend(&[
@@ -263,6 +270,7 @@ pub(crate) async fn add_subscription_rows(
             ("lag_ms", overview.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
             ("missing_rows", int8(overview.report.missing_rows.cast_signed())),
         ]);
+
         let Some(failure) = &overview.report.failure else { continue };
         let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(overview.object));
         let if_readable = |value: &str| text_or_null(if may_read { value } else { "<insufficient privilege>" });
@@ -284,7 +292,7 @@ pub(crate) async fn subscription_states(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<Vec<SubscriptionStatus>> {
     let txn = client.begin().await?;
-    let all = SubscriptionOverview::read_all(&txn, catalog).await?;
+    let overviews = SubscriptionOverview::read_all(&txn, catalog).await?;
     let status = |overview: &SubscriptionOverview<'_>| SubscriptionStatus {
         name: overview.object.name.clone(),
         database: catalog.own_database().name,
@@ -296,7 +304,7 @@ pub(crate) async fn subscription_states(
             detail => format!("{}: {detail}", failure.message),
         }),
     };
-    Ok(all.iter().map(status).collect())
+    Ok(overviews.iter().map(status).collect())
 }
 
 /// Returns the state of the subscriptions of all databases. Asks no store if there are none.

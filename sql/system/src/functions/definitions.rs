@@ -149,7 +149,9 @@ impl FunctionCatalog {
             }
             _ => self.rows().function(oid_of(oid)),
         };
-        text(function.map_or(Ok(None), |function| self.deparse(false, |deparser| write(deparser, &function))))
+
+        let Some(function) = function else { return text(Ok(None)) };
+        text(self.deparse(false, |deparser| write(deparser, &function)))
     }
 
     fn about_statistics(
@@ -230,15 +232,15 @@ impl FunctionCatalog {
             let clause = condition.map_or_else(|| "NOT NULL".to_owned(), |condition| format!("CHECK ({condition})"));
             return Ok(Some(if is_validated { clause } else { clause + " NOT VALID" }));
         }
+
         if let Some(trigger) = pg::oids::object_of(oid)
             .and_then(|_| self.rows().definition(oid)?.first::<pg::catalog::Trigger>()?.constraint)
         {
             let deferrable = if trigger.is_deferrable { " DEFERRABLE" } else { "" };
-            return Ok(Some(format!(
-                "TRIGGER{deferrable}{}",
-                if trigger.is_deferred { " INITIALLY DEFERRED" } else { "" }
-            )));
+            let initially = if trigger.is_deferred { " INITIALLY DEFERRED" } else { "" };
+            return Ok(Some(format!("TRIGGER{deferrable}{initially}")));
         }
+
         Ok(match (self.check_definition(datum, pretty)?, self.constraint_definition(datum, pretty)) {
             (Some((condition, words)), _) => Some(format!("CHECK ({condition}){words}")),
             (None, Datum::Null) => None,
@@ -295,6 +297,7 @@ impl FunctionCatalog {
         } else {
             self.domain_constraint(oid, pretty)?.and_then(|(condition, _)| condition).into_iter().collect()
         };
+
         Ok((!texts.is_empty()).then(|| texts.join(", ")))
     }
 
@@ -306,6 +309,7 @@ impl FunctionCatalog {
                 .map(|condition| self.table_condition(table, condition, pretty))
                 .transpose();
         }
+
         match (self.0.trigger_with_oid(oid), self.rows().relation(oid)) {
             (Some(trigger), _) => self.deparse(pretty, |deparser| deparser.trigger_condition(&trigger)),
             (None, view) => view.map(|_| self.deparse(pretty, |deparser| deparser.policy_condition(oid))).transpose(),
@@ -320,6 +324,7 @@ impl FunctionCatalog {
             (None, Some(sql)) => (sql, Place::ColumnDefault, Rows::None),
             (None, None) => return Ok(None),
         };
+
         self.deparse(pretty, |deparser| {
             deparser.stored_expression(sql, place, rows, Some((column.ty, column.typmod))).map(Some)
         })

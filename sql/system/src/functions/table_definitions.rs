@@ -50,13 +50,16 @@ impl FunctionCatalog {
         if let Some(definition) = as_oid(datum).and_then(crate::relations::system_indexes::constraint_definition) {
             return Datum::text(definition);
         }
+
         if let Some(table) = self.owning_table(datum)
-            && let Some(found) = table.not_nulls().find(|found| Some(oids::not_null(table, found.at)) == as_oid(datum))
+            && let Some(not_null) =
+                table.not_nulls().find(|not_null| Some(oids::not_null(table, not_null.at)) == as_oid(datum))
         {
-            let column = quoted(&table.columns[found.at].name);
-            let validity = validity_words(true, !found.not_valid);
-            return Datum::text(format!("NOT NULL {column}{}{validity}", inheritance_words(found.no_inherit)));
+            let column = quoted(&table.columns[not_null.at].name);
+            let validity = validity_words(true, !not_null.not_valid);
+            return Datum::text(format!("NOT NULL {column}{}{validity}", inheritance_words(not_null.no_inherit)));
         }
+
         if let Some((table, oid)) = self.owning_table(datum).zip(as_oid(datum))
             && let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, pretty)
         {
@@ -65,6 +68,7 @@ impl FunctionCatalog {
         if let Some(definition) = self.foreign_key_definition(datum) {
             return definition;
         }
+
         let unique = self.owning_table(datum).and_then(|table| {
             let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == as_oid(datum);
             table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
@@ -81,11 +85,12 @@ impl FunctionCatalog {
                 !self.is_on_search_path(&constraint.partition.schema),
             )));
         }
+
         let id = id_of(datum)?;
-        let found = |table: &Arc<TableDescriptor>| {
+        let with_key = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
         };
-        let (child, key) = self.owning_table(datum).and_then(found)?;
+        let (child, key) = self.owning_table(datum).and_then(with_key)?;
         let parent = self.0.by_id(key.parent)?;
         Some(Datum::text(key.definition(&child, parent, !self.is_on_search_path(&parent.schema))))
     }
@@ -101,7 +106,8 @@ impl FunctionCatalog {
         let name_of = |table: &TableDescriptor| {
             if pretty { self.0.shown_relation(&table.schema, &table.name) } else { qualified_name(table) }
         };
-        Ok(Some(if let Some(table) = self.table_by_primary_key_oid(datum, oids::primary_index) {
+
+        let parts = if let Some(table) = self.table_by_primary_key_oid(datum, oids::primary_index) {
             let columns = column_names(table, &[&table.key[..], &table.key_included()[..]].concat());
             (columns, primary_index_definition(table, &name_of(table)))
         } else if let Some((table, index)) = self.index_of(datum) {
@@ -129,7 +135,8 @@ impl FunctionCatalog {
             (columns, definition)
         } else {
             return Ok(None);
-        }))
+        };
+        Ok(Some(parts))
     }
 
     /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
@@ -210,6 +217,7 @@ pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
         }
         None => return Vec::new(),
     };
+
     let hints = hints.map(str::to_owned);
     let shards = Some(shards).filter(|count| *count > 0);
     hints.chain(shards.map(|count| format!("{}={count}", catalog::descriptor::HASH_SHARDS))).collect()
@@ -238,6 +246,7 @@ fn plain_index_definition(
         format!("{}{}", name.trim_end(), order_words(column.descending, column.nulls_first))
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
+
     let parameters = with_clause(&index_parameters(table, oids::of(index.id)));
     let included = include_clause(table, &index.included);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };

@@ -63,12 +63,13 @@ type IdentityResult = SqlResult<Option<ObjectIdentity>>;
 pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
     let names = IdentityReader(catalog);
     if let Some(kind) = NAMED_KINDS.iter().find(|kind| class_of(kind.table) == address.class) {
-        let found = names
+        let identity = names
             .with_row(kind.table, address.oid, |row| names.named_identity(row, kind.name_column, kind.schema_column))?;
-        return Ok((kind.noun.to_owned(), found));
+        return Ok((kind.noun.to_owned(), identity));
     }
+
     let with = |table: &str, read: &dyn Fn(&Row) -> IdentityResult| names.with_row(table, address.oid, read);
-    let (kind, found) = match address.class {
+    let (kind, identity) = match address.class {
         PG_CLASS => return names.relation_or_column(address),
         PG_PROC => {
             let letter = Row::by_oid(catalog, "pg_proc", address.oid)?.map(|row| row.letter("prokind"));
@@ -118,7 +119,7 @@ pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(
         PG_USER_MAPPING => ("user mapping", None),
         other => return Err(SqlError::internal(format!("unrecognized object class: {other}"))),
     };
-    Ok((kind.to_owned(), found))
+    Ok((kind.to_owned(), identity))
 }
 
 /// Returns the identity that consists of one unquoted name.
@@ -149,6 +150,7 @@ impl IdentityReader<'_> {
         let alias = |schema: &String| {
             if **schema == *self.0.searched().temporary { "pg_temp".to_owned() } else { schema.clone() }
         };
+
         let names = Vec::from_iter(schema.iter().map(alias).chain([name.clone()]));
         let text = Vec::from_iter(names.iter().map(|part| quoted(part))).join(".");
         Ok(Some(ObjectIdentity { schema, name: Some(name), text, names, arguments: Vec::new() }))
@@ -179,6 +181,7 @@ impl IdentityReader<'_> {
             b'c' => "composite type",
             _ => "table",
         };
+
         Ok(match address.column as i32 {
             0 => (kind.to_owned(), self.relation(address.oid)?),
             number => (format!("{kind} column"), self.column(address.oid, number.into())?),
@@ -215,15 +218,16 @@ impl IdentityReader<'_> {
 
     fn data_type(&self, oid: u32) -> IdentityResult {
         let Some(row) = Row::by_oid(self.0, "pg_type", oid)? else { return Ok(None) };
-        let Some(mut found) = self.named_identity(&row, "typname", "typnamespace")? else { return Ok(None) };
+        let Some(mut identity) = self.named_identity(&row, "typname", "typnamespace")? else { return Ok(None) };
+
         let element =
             Row::by_oid(self.0, "pg_type", row.oid("typelem"))?.filter(|candidate| candidate.oid("typarray") == oid);
         if let Some(element) = element {
-            found.text = format!("{}[]", self.type_text(element.oid("oid"))?);
+            identity.text = format!("{}[]", self.type_text(element.oid("oid"))?);
         } else if STANDARD_TYPES.contains(&oid) {
-            found.text = pg::types::shown(oid);
+            identity.text = pg::types::shown(oid);
         }
-        Ok(Some(ObjectIdentity { names: vec![found.text.clone()], ..found }))
+        Ok(Some(ObjectIdentity { names: vec![identity.text.clone()], ..identity }))
     }
 
     fn type_text(&self, oid: u32) -> SqlResult<String> {
@@ -288,6 +292,7 @@ impl IdentityReader<'_> {
         let column = |name: &str| row.oid(&format!("{prefix}{name}"));
         let left = self.type_text(column("lefttype"))?;
         let right = self.type_text(column("righttype"))?;
+
         Ok(self.with_row("pg_opfamily", column("family"), |row| self.opclass_or_family(row, "opf"))?.map(|family| {
             ObjectIdentity {
                 text: format!("{noun} {number} ({left}, {right}) of {}", family.text),
@@ -305,18 +310,19 @@ impl IdentityReader<'_> {
 
     fn default_acl(&self, row: &Row) -> IdentityResult {
         let letter = row.letter("defaclobjtype");
-        let mut found = unquoted_identity(self.0.roles().name_of(row.oid("defaclrole")));
-        found.text = format!("for role {}", quoted(&found.text));
+        let mut identity = unquoted_identity(self.0.roles().name_of(row.oid("defaclrole")));
+        identity.text = format!("for role {}", quoted(&identity.text));
         if row.oid("defaclnamespace") != 0 {
             let schema = self.schema(row.oid("defaclnamespace"))?;
-            found.text = format!("{} in schema {}", found.text, quoted(&schema));
-            found.names.push(schema);
+            identity.text = format!("{} in schema {}", identity.text, quoted(&schema));
+            identity.names.push(schema);
         }
+
         let objects =
             DEFAULT_ACL_KINDS.iter().find(|(candidate, _)| *candidate == letter).map_or("", |(_, objects)| objects);
-        let text = format!("{} on {objects}", found.text);
+        let text = format!("{} on {objects}", identity.text);
         let arguments = vec![char::from(letter).to_string()];
-        Ok(Some(ObjectIdentity { text, arguments, ..found }))
+        Ok(Some(ObjectIdentity { text, arguments, ..identity }))
     }
 
     fn publication_member(&self, member: Option<ObjectIdentity>, publication: u32) -> IdentityResult {

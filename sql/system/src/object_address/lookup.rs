@@ -55,25 +55,28 @@ pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
     let kind = reference.kind.as_str();
     let names = reference.names.len();
     let arguments = reference.arguments.as_ref().map_or(0, Vec::len);
+
     let is_typed = matches!(kind, "type" | "cast" | "transform" | "domain constraint" | "large object");
     let is_member = kind.ends_with("of access method");
     let has_one_name = is_typed
         || matches!(kind, "user mapping" | "publication namespace")
         || NAMED_KINDS.iter().any(|named_kind| named_kind.noun == kind && named_kind.schema_column.is_empty());
     let least_names = if is_member { 3 } else { 1 + usize::from(matches!(kind, "operator class" | "operator family")) };
-    let wanted_arguments = match kind {
+    let expected_arguments = match kind {
         "cast" | "default acl" | "domain constraint" | "transform" | "user mapping" => 1,
         "publication namespace" | "publication relation" => 1,
         _ if is_member || kind == "operator" => 2,
         _ => arguments,
     };
-    Err(invalid_parameter_error(match names {
+
+    let message = match names {
         0 if !is_typed => "name list length must be at least 1".to_owned(),
         _ if has_one_name && names != 1 => "name list length must be exactly 1".to_owned(),
         _ if names < least_names => format!("name list length must be at least {least_names}"),
-        _ if arguments != wanted_arguments => format!("argument list length must be exactly {wanted_arguments}"),
+        _ if arguments != expected_arguments => format!("argument list length must be exactly {expected_arguments}"),
         _ => return Ok(()),
-    }))
+    };
+    Err(invalid_parameter_error(message))
 }
 
 /// Returns the address of the object that `reference` names under the catalog's search path. Fails with 3F000 for an
@@ -84,6 +87,7 @@ pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> S
     let names = &reference.names[..];
     let arguments = reference.arguments.as_deref().unwrap_or_default();
     let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
+
     if let Some(kind) = NAMED_KINDS.iter().find(|named_kind| named_kind.noun == kind) {
         return lookup.address_by_name(kind, names);
     }
@@ -178,6 +182,7 @@ impl NameResolver<'_> {
         if names.len() == 1 && !matches!(table, "pg_class" | "pg_type") {
             schemas.retain(|schema| *schema != oids::temporary(&self.0.searched().temporary));
         }
+
         let rank = |row: &Row| schemas.iter().position(|schema| *schema == row.oid(columns[1]));
         let mut rows = Row::find_all(self.0, table, columns[0], &Value::text(name))?;
         rows.retain(|row| rank(row).is_some());
@@ -191,6 +196,7 @@ impl NameResolver<'_> {
             "" => Row::find_all(self.0, kind.table, kind.name_column, &Value::text(whole.as_str()))?,
             schema_column => self.visible_rows(kind.table, [kind.name_column, schema_column], names)?,
         };
+
         let message = format!("{} \"{whole}\" does not exist", kind.noun);
         rows.first().map(|row| Address::new(class_of(kind.table), row.oid("oid"))).ok_or_else(|| match kind.noun {
             "schema" => SqlError::new(SqlState::INVALID_SCHEMA_NAME, message),
@@ -224,11 +230,13 @@ impl NameResolver<'_> {
         let Some((name, table)) = names.split_last().filter(|(_, table)| !table.is_empty()) else {
             return Err(SqlError::syntax("column name must be qualified"));
         };
+
         let relation = self.resolve_relation(table)?.oid("oid");
         let text = table.join(".");
         let columns = self.rows("pg_attribute", "attrelid", relation)?;
         let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
-        let (found, noun) = match kind {
+
+        let (address, noun) = match kind {
             "default value" => {
                 let defaults = self.rows("pg_attrdef", "adrelid", relation)?;
                 let default = defaults.iter().find(|row| Some(row.number("adnum")) == number);
@@ -237,7 +245,7 @@ impl NameResolver<'_> {
             _ => (number.map(|number| Address { column: number as u32, ..Address::relation(relation) }), "column"),
         };
         let message = format!("{noun} \"{name}\" of relation \"{text}\" does not exist");
-        found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, message))
+        address.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, message))
     }
 
     /// Resolves the name of a relation's constraint, rule, trigger or policy. `noun` and `holder` name it and its
@@ -252,13 +260,16 @@ impl NameResolver<'_> {
         let Some((name, relation)) = names.split_last().filter(|(_, relation)| !relation.is_empty()) else {
             return Err(SqlError::syntax("must specify relation and object name"));
         };
+
         let relation = self.resolve_relation(relation)?;
-        let found =
-            self.rows(table, parent_column, relation.oid("oid"))?.into_iter().find(|row| row.text(name_column) == name);
-        let found = found.map(|row| Address::new(class_of(table), row.oid("oid")));
-        found.ok_or_else(|| {
-            undefined_object_error(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname")))
-        })
+        let rows = self.rows(table, parent_column, relation.oid("oid"))?;
+        let Some(row) = rows.iter().find(|row| row.text(name_column) == name) else {
+            return Err(undefined_object_error(format!(
+                "{noun} \"{name}\" for {holder} \"{}\"",
+                relation.text("relname")
+            )));
+        };
+        Ok(Address::new(class_of(table), row.oid("oid")))
     }
 
     fn resolve_type(&self, text: &str) -> SqlResult<u32> {
@@ -279,21 +290,24 @@ impl NameResolver<'_> {
     fn resolve_routine(&self, kind: &str, names: &[String], arguments: Option<&[String]>) -> SqlResult<Address> {
         let types = arguments.map(|texts| self.resolve_types(texts)).transpose()?;
         let candidates = self.visible_rows("pg_proc", ["proname", "pronamespace"], names)?;
-        let found = candidates.iter().find(|row| types.as_ref().is_none_or(|types| row.oids("proargtypes") == *types));
+        let routine =
+            candidates.iter().find(|row| types.as_ref().is_none_or(|types| row.oids("proargtypes") == *types));
+
         let list = Vec::from_iter(types.iter().flatten().map(|oid| self.format_type(*oid))).join(", ");
         let text = format!(
             "{}({})",
             names.join("."),
             if list.is_empty() && kind == "aggregate" { "*" } else { list.as_str() }
         );
-        let Some(found) = found else {
+        let Some(routine) = routine else {
             return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {text} does not exist")));
         };
-        let message = match (kind, found.letter("prokind")) {
+
+        let message = match (kind, routine.letter("prokind")) {
             ("function", b'p') => format!("{text} is not a function"),
             ("procedure", letter) if letter != b'p' => format!("{text} is not a procedure"),
             ("aggregate", letter) if letter != b'a' => format!("function {text} is not an aggregate"),
-            _ => return Ok(Address::new(PG_PROC, found.oid("oid"))),
+            _ => return Ok(Address::new(PG_PROC, routine.oid("oid"))),
         };
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
     }
@@ -303,10 +317,11 @@ impl NameResolver<'_> {
         let mut types = self.resolve_types(arguments)?;
         let right = types.pop().unwrap_or(0);
         let left = types.pop();
+
         let candidates = self.visible_rows("pg_operator", ["oprname", "oprnamespace"], names)?;
-        let found =
+        let operator =
             candidates.iter().find(|row| (row.oid("oprleft"), row.oid("oprright")) == (left.unwrap_or(0), right));
-        found.map(|row| Address::new(PG_OPERATOR, row.oid("oid"))).ok_or_else(|| {
+        operator.map(|row| Address::new(PG_OPERATOR, row.oid("oid"))).ok_or_else(|| {
             let left = left.map(|oid| self.format_type(oid) + " ").unwrap_or_default();
             let message = format!("operator does not exist: {left}{} {}", names.join("."), self.format_type(right));
             SqlError::new(SqlState::UNDEFINED_FUNCTION, message)
@@ -338,14 +353,13 @@ impl NameResolver<'_> {
             names.split_first().ok_or_else(|| invalid_parameter_error("name list length must be at least 2"))?;
         let [name, schema, method_column] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
         let oid = self.oid_by_name("access method", method)?;
-        let found = self
-            .visible_rows(table, [name.as_str(), schema.as_str()], names)?
-            .into_iter()
-            .find(|row| row.oid(&method_column) == oid);
-        found.map(|row| Address::new(class_of(table), row.oid("oid"))).ok_or_else(|| {
+
+        let rows = self.visible_rows(table, [name.as_str(), schema.as_str()], names)?;
+        let Some(row) = rows.iter().find(|row| row.oid(&method_column) == oid) else {
             let message = format!("{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
-            SqlError::new(SqlState::UNDEFINED_OBJECT, message)
-        })
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        };
+        Ok(Address::new(class_of(table), row.oid("oid")))
     }
 
     /// Resolves an operator or a function of an operator family. The last name is its number.
@@ -360,13 +374,14 @@ impl NameResolver<'_> {
         let family = self.resolve_opclass_or_family("operator family", "pg_opfamily", "opf", names)?.oid;
         let number = number.parse::<i64>().unwrap_or(0);
         let operand_types = self.resolve_types(types)?;
+
         let table = format!("pg_{prefix}");
-        let is_it = |row: &Row| {
+        let is_match = |row: &Row| {
             let row_types = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
             row.number(numbers) == number && operand_types == row_types
         };
-        let found = self.rows(&table, &format!("{prefix}family"), family)?.into_iter().find(is_it);
-        found.map(|row| Address::new(class_of(&table), row.oid("oid"))).ok_or_else(|| {
+        let member = self.rows(&table, &format!("{prefix}family"), family)?.into_iter().find(is_match);
+        member.map(|row| Address::new(class_of(&table), row.oid("oid"))).ok_or_else(|| {
             let family = format!("operator family {} for access method {}", names[1..].join("."), names[0]);
             undefined_object_error(format!("{noun} {number} ({}) of {family}", types.join(", ")))
         })
@@ -381,14 +396,16 @@ impl NameResolver<'_> {
             return Err(invalid_parameter_error(format!("unrecognized default ACL object type \"{written}\""))
                 .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\", \"L\"."));
         };
+
         let role = names.first().map_or("", String::as_str);
         let schema = names.get(1);
         let namespace = schema.map_or(0, |name| oids::schema_of(self.0, name));
         let rows =
             self.rows("pg_default_acl", "defaclrole", self.0.roles().named(role).map_or(0, |role_row| role_row.oid))?;
-        let found =
+
+        let default_acl =
             rows.iter().find(|row| (row.oid("defaclnamespace"), row.letter("defaclobjtype")) == (namespace, letter));
-        found.map(|row| Address::new(PG_DEFAULT_ACL, row.oid("oid"))).ok_or_else(|| {
+        default_acl.map(|row| Address::new(PG_DEFAULT_ACL, row.oid("oid"))).ok_or_else(|| {
             let place = schema.map(|name| format!(" in schema \"{name}\"")).unwrap_or_default();
             undefined_object_error(format!("default ACL for user \"{role}\"{place} on {objects}"))
         })
@@ -407,11 +424,14 @@ impl NameResolver<'_> {
                 (PG_PUBLICATION_NAMESPACE, "schema", member, ["pg_publication_namespace", "pnnspid", "pnpubid"])
             }
         };
+
         let oid = self.oid_by_name("publication", publication)?;
-        let found = self.rows(table, member_column, member)?.into_iter().find(|row| row.oid(within) == oid);
-        let found = found.map(|row| Address::new(class, row.oid("oid")));
-        found.ok_or_else(|| {
-            undefined_object_error(format!("publication {noun} \"{name}\" in publication \"{publication}\""))
-        })
+        let rows = self.rows(table, member_column, member)?;
+        let Some(row) = rows.iter().find(|row| row.oid(within) == oid) else {
+            return Err(undefined_object_error(format!(
+                "publication {noun} \"{name}\" in publication \"{publication}\""
+            )));
+        };
+        Ok(Address::new(class, row.oid("oid")))
     }
 }

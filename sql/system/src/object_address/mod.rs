@@ -155,10 +155,12 @@ pub fn reference_in(arguments: &[Value]) -> SqlResult<ObjectReference> {
         let items: Option<Vec<String>> = array.values.iter().map(item).collect();
         items.ok_or_else(|| invalid_parameter_error("name or argument lists may not contain nulls"))
     };
+
     let kind = arguments.first().and_then(Value::as_str).unwrap_or_default().to_owned();
     lookup::check_kind(&kind)?;
     let reference = ObjectReference { kind, names: list(1)?, arguments: Some(list(2)?) };
-    lookup::check_lengths(&reference).map(|()| reference)
+    lookup::check_lengths(&reference)?;
+    Ok(reference)
 }
 
 /// Returns the fields of `pg_identify_object`, given the result of [`identify`].
@@ -183,15 +185,17 @@ pub(crate) fn describe_global_object(
 ) -> SqlResult<Option<Option<String>>> {
     if address.class == PG_DEFAULT_ACL {
         let mut defaults = crate::access::pg_default_acl::entries(catalog).into_iter();
-        let found = defaults.find(|(oid, ..)| *oid == address.oid);
-        return Ok(Some(found.map(|(_, schema, default)| default.described(catalog.roles(), schema.as_deref()))));
+        let entry = defaults.find(|(oid, ..)| *oid == address.oid);
+        return Ok(Some(entry.map(|(_, schema, default)| default.described(catalog.roles(), schema.as_deref()))));
     }
+
     // All conversions and parsers are in `pg_catalog`, so their names need no schema.
     let is_built_in = |kind: &NamedObjectKind| matches!(kind.table, "pg_conversion" | "pg_ts_parser");
     let is_its_kind = |kind: &&NamedObjectKind| {
         (kind.schema_column.is_empty() || is_built_in(kind)) && class_of(kind.table) == address.class
     };
     let Some(kind) = NAMED_KINDS.iter().find(is_its_kind) else { return Ok(None) };
+
     let row = Row::by_oid(catalog, kind.table, address.oid)?;
     let name = |row: &Row| {
         if is_built_in(kind) { quoted(row.text(kind.name_column)) } else { row.text(kind.name_column).to_owned() }

@@ -11,6 +11,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     casts.extend(
         user_objects::base_types(snapshot)?.iter().flat_map(|row| extension_types::listed_casts(snapshot, row)),
     );
+
     let convert = |cast: Cast| {
         let (function, method) = match cast.method {
             CastMethod::Function(function) => (function, b'f'),

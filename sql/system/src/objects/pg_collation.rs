@@ -42,6 +42,7 @@ fn push_collation(
         ("collisdeterministic", truth(definition.is_none_or(|definition| definition.is_deterministic))),
         ("collencoding", int4(-1)),
     ]);
+
     let Some(definition) = definition else { return };
     let locale = || text(&definition.locale);
     match definition.provider {

@@ -18,9 +18,10 @@ use super::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
-    let all = dependency::all(snapshot).into_iter().chain(crate::relations::internal_objects::dependencies(snapshot));
-    let all = all.chain(of_type_members(snapshot)?).chain(implied_dependencies(snapshot)?);
-    for Dependency { dependent, referenced, kind } in all {
+    let dependencies =
+        dependency::all(snapshot).into_iter().chain(crate::relations::internal_objects::dependencies(snapshot));
+    let dependencies = dependencies.chain(of_type_members(snapshot)?).chain(implied_dependencies(snapshot)?);
+    for Dependency { dependent, referenced, kind } in dependencies {
         let address =
             |address: Address| [Value::Oid(address.class), Value::Oid(address.oid), Value::Int4(address.column as i32)];
         let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
@@ -35,37 +36,51 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
     let mut rows = BTreeSet::new();
     let mut add = |dependent, kind, referenced| _ = rows.insert(Dependency { dependent, referenced, kind });
     let user_defined = |class: u32, oid: u32| definer_of_type(oid).map(|_| Address::new(class, oid));
+
     for view in user_objects::relations(snapshot)?.iter().filter(|relation| relation.kind == RelationKind::View) {
-        for (column, own) in (1..).zip(&view.columns) {
-            for used in user_defined(PG_TYPE, own.ty).into_iter().chain(user_defined(PG_COLLATION, own.collation)) {
-                add(Address { column, ..Address::relation(view.oid) }, Normal, used);
+        for (column, attribute) in (1..).zip(&view.columns) {
+            for referenced in
+                user_defined(PG_TYPE, attribute.ty).into_iter().chain(user_defined(PG_COLLATION, attribute.collation))
+            {
+                add(Address { column, ..Address::relation(view.oid) }, Normal, referenced);
             }
         }
     }
+
     for function in user_objects::rows::<Function>(snapshot)? {
-        let own = Address::new(PG_PROC, function.oid);
+        let address = Address::new(PG_PROC, function.oid);
         let object = object_of(function.oid).and_then(|id| snapshot.object(id));
         if function.language == PLPGSQL {
-            add(own, Normal, Address::new(PG_LANGUAGE, PLPGSQL));
+            add(address, Normal, Address::new(PG_LANGUAGE, PLPGSQL));
         } else if object.is_some_and(|object| object.kind == ObjectKind::Type && object.extension.is_none()) {
             let types = function.input_types.iter().chain([&function.result]);
-            types.filter_map(|ty| user_defined(PG_TYPE, *ty)).for_each(|used| add(own, Normal, used));
-            add(own, Normal, Address::new(PG_NAMESPACE, function.namespace));
+            for referenced in types.filter_map(|ty| user_defined(PG_TYPE, *ty)) {
+                add(address, Normal, referenced);
+            }
+            add(address, Normal, Address::new(PG_NAMESPACE, function.namespace));
         }
     }
+
     for (trigger, parent) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
-        let own = Address::new(PG_TRIGGER, trigger.oid);
+        let address = Address::new(PG_TRIGGER, trigger.oid);
         let table = Address::relation(trigger.relation);
         let constraint = trigger.constraint.map(|constraint| Address::new(PG_CONSTRAINT, constraint.oid));
-        constraint.into_iter().for_each(|constraint| add(constraint, Auto, table));
+        if let Some(constraint) = constraint {
+            add(constraint, Auto, table);
+        }
+
         if parent != 0 {
-            constraint.into_iter().for_each(|constraint| add(constraint, Internal, own));
-            add(own, Auto, table);
-            add(own, PartitionSec, table);
-            add(own, PartitionPri, Address::new(PG_TRIGGER, parent));
-            user_defined(PG_PROC, trigger.function).into_iter().for_each(|function| add(own, Normal, function));
+            if let Some(constraint) = constraint {
+                add(constraint, Internal, address);
+            }
+            add(address, Auto, table);
+            add(address, PartitionSec, table);
+            add(address, PartitionPri, Address::new(PG_TRIGGER, parent));
+            if let Some(function) = user_defined(PG_PROC, trigger.function) {
+                add(address, Normal, function);
+            }
         }
     }
     Ok(rows)

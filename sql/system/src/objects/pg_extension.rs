@@ -21,6 +21,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         ("extrelocatable", truth(false)),
         ("extversion", text("1.0")),
     ]);
+
     for extension in snapshot.of_kind(pg::ObjectKind::Extension) {
         let version = pg::extensions::named(&extension.name).map_or("", |available| available.version);
         rows.push(&[
@@ -31,6 +32,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("extrelocatable", truth(true)),
             ("extversion", text(version)),
         ]);
+
         if extension.name == pg_cron::NAME {
             let dumped =
                 snapshot.cron_members().into_iter().filter(|(_, name)| pg_cron::DUMPED_RELATIONS.contains(name));

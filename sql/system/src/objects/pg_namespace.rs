@@ -26,11 +26,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         rows.push(&[("oid", oid(id)), ("nspname", text(name)), ("nspowner", oid(owner)), ("nspacl", text(privileges))]);
     }
     rows.push(&[("oid", oid(oids::TOAST_NAMESPACE)), ("nspname", text("pg_toast")), ("nspowner", oid(oids::OWNER))]);
+
     for schema in oids::temporary_schemas(snapshot) {
         rows.push(&[("oid", oid(oids::temporary(schema))), ("nspname", text(schema)), ("nspowner", oid(oids::OWNER))]);
-        let (toast, name) = (oids::temporary_toast(schema), catalog::toast::temporary_schema(schema));
+        let toast = oids::temporary_toast(schema);
+        let name = catalog::toast::temporary_schema(schema);
         rows.push(&[("oid", oid(toast)), ("nspname", text(name)), ("nspowner", oid(oids::OWNER))]);
     }
+
     for schema in snapshot.objects().filter(|object| object.kind == ObjectKind::Schema && !object.is_gone()) {
         rows.push(&[
             ("oid", oid(oids::view(schema.id))),

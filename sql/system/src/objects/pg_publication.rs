@@ -78,6 +78,7 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             let filter = filter_tree(table, listed)
                 .map_or(Ok(None), |tree| expand(snapshot, &tree))?
                 .map_or(Value::Null, Value::Text);
+
             let names = [&publication.name, &table.schema, &table.name].map(|name| Value::Text(name.clone()));
             rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
         }
@@ -105,6 +106,7 @@ pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Ro
             published.insert(table.id);
         }
     }
+
     let parent = |id: &u32| snapshot.partitioned(*id).map(|table| table.id);
     rows.retain(|(id, _)| !std::iter::successors(parent(id), parent).any(|above| published.contains(&above)));
     Ok(rows.into_iter().map(|(_, row)| row).collect())

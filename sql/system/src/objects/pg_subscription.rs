@@ -19,6 +19,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         if let Some(at) = rows.place("subpublications") {
             model[at] = privileges::array(subscription.publications.iter().cloned());
         }
+
+        let streaming = if subscription.parallel {
+            "p"
+        } else if subscription.streaming {
+            "t"
+        } else {
+            "f"
+        };
         let columns = [
             ("oid", oid(oids::view(object.id))),
             ("subdbid", oid(snapshot.own_database().oid)),
@@ -27,16 +35,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("subowner", oid(snapshot.subscription_owner(object))),
             ("subenabled", truth(subscription.enabled)),
             ("subbinary", truth(subscription.binary)),
-            (
-                "substream",
-                text(if subscription.parallel {
-                    "p"
-                } else if subscription.streaming {
-                    "t"
-                } else {
-                    "f"
-                }),
-            ),
+            ("substream", text(streaming)),
             ("subtwophasestate", text("d")),
             ("subdisableonerr", truth(subscription.disable_on_error)),
             ("subpasswordrequired", truth(!subscription.password_optional)),

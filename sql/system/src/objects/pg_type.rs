@@ -19,26 +19,32 @@ use crate::{
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    static BUILTIN: LazyLock<pg::Rows> =
-        LazyLock::new(|| pg::catalog::builtin::types().map(|own| type_row(&own, own.functions, None)).collect());
+    static BUILTIN: LazyLock<pg::Rows> = LazyLock::new(|| {
+        pg::catalog::builtin::types().map(|data_type| type_row(&data_type, data_type.functions, None)).collect()
+    });
     let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
     rows.extend(BUILTIN.clone());
+
     let mut tables = Vec::from_iter(snapshot.tables().map(|table| pg::oids::oid_of(table.id)));
     tables.sort_unstable();
     let views = snapshot.of_kind(ObjectKind::View).map(|view| pg::oids::oid_of_relation(view.id));
     let row_types =
         tables.into_iter().chain(views).flat_map(|oid| [pg::oids::row_type_array(oid), pg::oids::row_type(oid)]);
-    let mut own: Vec<Arc<Type>> =
+    let mut user_types: Vec<Arc<Type>> =
         row_types.filter_map(|oid| snapshot.type_of(oid)).chain(user_objects::types(snapshot)?).collect();
-    own.sort_by_key(|row| row.oid);
-    name_arrays(&mut own);
-    for own in own {
-        let is_extension = extension_types::is_base_type(&own);
-        let functions =
-            if is_extension { extension_types::listed_type_functions(snapshot, &own) } else { own.functions };
-        let has_default = own.domain().is_some_and(|domain| domain.default.is_some());
-        let default = if has_default { expand(snapshot, &expression_placeholder(own.oid))? } else { None };
-        rows.extend(vec![type_row(&own, functions, default)]);
+    user_types.sort_by_key(|row| row.oid);
+    name_arrays(&mut user_types);
+
+    for data_type in user_types {
+        let is_extension = extension_types::is_base_type(&data_type);
+        let functions = if is_extension {
+            extension_types::listed_type_functions(snapshot, &data_type)
+        } else {
+            data_type.functions
+        };
+        let has_default = data_type.domain().is_some_and(|domain| domain.default.is_some());
+        let default = if has_default { expand(snapshot, &expression_placeholder(data_type.oid))? } else { None };
+        rows.extend(vec![type_row(&data_type, functions, default)]);
     }
     Ok(rows)
 }
@@ -50,12 +56,14 @@ fn name_arrays(types: &mut [Arc<Type>]) {
     let others = BTreeSet::from_iter(others.iter().map(|row| (row.namespace, row.name.clone())));
     let is_displaced = |row: &Type| others.contains(&(row.namespace, row.name.clone()));
     arrays.sort_by_cached_key(|row| !is_displaced(row));
-    let mut taken = others.clone();
+
+    let mut used_names = others.clone();
     for row in arrays {
         let mut stem = if is_displaced(row) { format!("_{}", row.name) } else { row.name.clone() };
         stem.truncate(stem.floor_char_boundary(63));
         let numbered = (1..u32::MAX).map(|number| analyzer::ddl::make_object_name([&stem, ""], &number.to_string()));
-        let name = [stem.clone()].into_iter().chain(numbered).find(|name| taken.insert((row.namespace, name.clone())));
+        let name =
+            [stem.clone()].into_iter().chain(numbered).find(|name| used_names.insert((row.namespace, name.clone())));
         if let Some(name) = name.filter(|name| *name != row.name) {
             Arc::make_mut(row).name = name;
         }
@@ -63,25 +71,25 @@ fn name_arrays(types: &mut [Arc<Type>]) {
 }
 
 /// Builds a row of `pg_type`. `default` is the text of a domain's default.
-pub(crate) fn type_row(own: &Type, functions: TypeFunctions, default: Option<String>) -> Vec<Value> {
-    let layout = own.layout;
-    let domain = own.domain();
+pub(crate) fn type_row(data_type: &Type, functions: TypeFunctions, default: Option<String>) -> Vec<Value> {
+    let layout = data_type.layout;
+    let domain = data_type.domain();
     row![
-        own.oid,
-        &own.name,
-        own.namespace,
+        data_type.oid,
+        &data_type.name,
+        data_type.namespace,
         OWNER,
         layout.length,
         layout.by_value,
-        own.kind_code(),
-        own.category,
-        own.is_preferred,
-        !matches!(own.kind, TypeKind::Shell),
+        data_type.kind_code(),
+        data_type.category,
+        data_type.is_preferred,
+        !matches!(data_type.kind, TypeKind::Shell),
         layout.delimiter,
-        own.relation().unwrap_or(0),
+        data_type.relation().unwrap_or(0),
         functions.subscript,
-        own.element,
-        own.array,
+        data_type.element,
+        data_type.array,
         functions.input,
         functions.output,
         functions.receive,
@@ -95,18 +103,18 @@ pub(crate) fn type_row(own: &Type, functions: TypeFunctions, default: Option<Str
         domain.map_or(0, |domain| domain.base),
         domain.map_or(-1, |domain| domain.typmod),
         domain.map_or(0, |domain| domain.dimensions),
-        own.collation,
-        default.as_ref().map(|_| expression_placeholder(own.oid)),
+        data_type.collation,
+        default.as_ref().map(|_| expression_placeholder(data_type.oid)),
         default,
         Value::Null,
     ]
 }
 
 pub fn ranges(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let convert = |own: &Arc<Type>| {
-        let range = own.range()?;
+    let convert = |data_type: &Arc<Type>| {
+        let range = data_type.range()?;
         Some(row![
-            own.oid,
+            data_type.oid,
             range.subtype,
             range.multirange,
             range.collation,

@@ -19,27 +19,36 @@ fn table<R: CatalogRow>(
 }
 
 pub fn configurations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_config", |own: &TextSearchConfiguration| {
-        vec![row![own.oid, &own.name, own.namespace, OWNER, own.parser]]
+    table(snapshot, "pg_ts_config", |configuration: &TextSearchConfiguration| {
+        vec![row![configuration.oid, &configuration.name, configuration.namespace, OWNER, configuration.parser]]
     })
 }
 
 pub fn mappings(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_config_map", |own: &TextSearchConfiguration| {
-        let entries =
-            own.mappings.iter().flat_map(|(token, list)| (1i32..).zip(list).map(move |entry| (*token, entry)));
-        entries.map(|(token, (number, dictionary))| row![own.oid, token, number, *dictionary]).collect()
+    table(snapshot, "pg_ts_config_map", |configuration: &TextSearchConfiguration| {
+        let entries = configuration
+            .mappings
+            .iter()
+            .flat_map(|(token, list)| (1i32..).zip(list).map(move |entry| (*token, entry)));
+        entries.map(|(token, (number, dictionary))| row![configuration.oid, token, number, *dictionary]).collect()
     })
 }
 
 pub fn dictionaries(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_dict", |own: &TextSearchDictionary| {
-        vec![row![own.oid, &own.name, own.namespace, OWNER, own.template, own.options.as_ref()]]
+    table(snapshot, "pg_ts_dict", |dictionary: &TextSearchDictionary| {
+        vec![row![
+            dictionary.oid,
+            &dictionary.name,
+            dictionary.namespace,
+            OWNER,
+            dictionary.template,
+            dictionary.options.as_ref()
+        ]]
     })
 }
 
 pub fn templates(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_template", |own: &TextSearchTemplate| {
-        vec![row![own.oid, &own.name, own.namespace, own.init, own.lexize]]
+    table(snapshot, "pg_ts_template", |template: &TextSearchTemplate| {
+        vec![row![template.oid, &template.name, template.namespace, template.init, template.lexize]]
     })
 }

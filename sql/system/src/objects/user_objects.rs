@@ -73,6 +73,7 @@ fn rows_in<R: CatalogRow>(snapshot: &CatalogSnapshot, ids: impl Iterator<Item = 
         })?;
         rows.extend(definition.all::<R>().cloned());
     }
+
     rows.sort_by_key(|row| row.oid());
     Ok(rows)
 }
@@ -123,30 +124,35 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     all.extend(holders.iter().filter_map(|holder| {
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
+
     // Only a definition of several statements can have a comment.
     let commented = holders.iter().filter(|holder| holder.statements.len() > 1).map(|holder| holder.id);
     let comments = rows_in::<Comment>(snapshot, commented)?;
-    all.extend(comments.iter().map(|comment| Description { subject: comment.subject, text: comment.text.clone() }));
+    descriptions
+        .extend(comments.iter().map(|comment| Description { subject: comment.subject, text: comment.text.clone() }));
+
     let description =
         |oid, class, text: &str| Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() };
-    if all.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
-        all.push(description(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
+    if descriptions.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
+        descriptions.push(description(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
     }
     let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
-    all.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
-    all.extend(
+    descriptions.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
+    descriptions.extend(
         snapshot.of_kind(pg::ObjectKind::Extension).filter_map(|extension| {
             Some(description(oids::view(extension.id), PG_EXTENSION, extension.others.first()?))
         }),
     );
+
     if oid.is_none_or(|oid| pg::oids::id_of(oid).is_some() && snapshot.table_with(oid).is_none()) {
         let policies = snapshot.policies().map(|(_, policy)| policy);
-        all.extend(
+        descriptions.extend(
             policies.filter_map(|policy| Some(description(oids::of(policy.id), PG_POLICY, policy.comment.as_ref()?))),
         );
     }
-    all.retain(|description| !description.text.is_empty());
-    Ok(all)
+
+    descriptions.retain(|description| !description.text.is_empty());
+    Ok(descriptions)
 }
 
 /// Returns the address of the table, column, index or constraint that a COMMENT statement names. Fails with 42703 for a
@@ -156,8 +162,8 @@ pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResu
     match commented {
         CommentTarget::Column(_, name) => Ok(Address { column: table.columns[table.place_of(name)?].id, ..whole }),
         CommentTarget::Relation(Class::Index, (_, name)) => {
-            let found = oids::indexes(table).find(|(_, candidate)| *candidate == name);
-            found.map(|(oid, _)| Address::relation(oid)).ok_or_else(|| SqlError::undefined_table(name))
+            let index = oids::indexes(table).find(|(_, candidate)| *candidate == name);
+            index.map(|(oid, _)| Address::relation(oid)).ok_or_else(|| SqlError::undefined_table(name))
         }
         CommentTarget::Constraint(_, name) => {
             match oids::constraints(table).find(|(_, candidate)| *candidate == name) {

@@ -45,11 +45,13 @@ pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemT
             )
             .with_hint("Use lo_get or loread."));
         }
+
         let data = if with_data { Value::Bytea(data.to_vec()) } else { Value::Null };
         rows.push(vec![Value::Oid(oid), Value::Int4(page.cast_signed()), data]);
         Ok(())
     });
     listing.await?;
+
     let mut table = SystemTable::of(PG_CATALOG, "pg_largeobject");
     table.extend(rows);
     Ok(table)
@@ -82,9 +84,11 @@ pub async fn with_roles(
 }
 
 fn with_extra_rows(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
-    (!rows.is_empty()).then(|| {
-        let mut table = table.clone();
-        table.extend(rows);
-        table
-    })
+    if rows.is_empty() {
+        return None;
+    }
+
+    let mut table = table.clone();
+    table.extend(rows);
+    Some(table)
 }

@@ -14,10 +14,11 @@ pub(super) fn fill_missing_values(
 ) -> SqlResult<Arc<SystemTable>> {
     let [number, target] =
         ["attnum", "attmissingval"].map(|name| pg_attribute.place(name).expect("a column of pg_attribute"));
-    let mut found = Vec::new();
+
+    let mut missing_values = Vec::new();
     for table in snapshot.tables().filter(|table| table.shows_missing_values()) {
-        for at in pg_attribute.find("attrelid", &Value::Oid(oids::of(table.id))).unwrap_or_default() {
-            let id = pg_attribute.rows()[at][number].as_i64();
+        for row in pg_attribute.find("attrelid", &Value::Oid(oids::of(table.id))).unwrap_or_default() {
+            let id = pg_attribute.rows()[row][number].as_i64();
             let column = table
                 .columns
                 .iter()
@@ -27,12 +28,15 @@ pub(super) fn fill_missing_values(
             else {
                 continue;
             };
+
             let value = values::value(&value_of(stored, column_type)?, column_type)?;
-            found.push((at, pg::aggregate::value_list(column_type.pg_type.oid(), vec![value], session_snapshot)?));
+            missing_values
+                .push((row, pg::aggregate::value_list(column_type.pg_type.oid(), vec![value], session_snapshot)?));
         }
     }
-    for (at, value) in found {
-        Arc::make_mut(&mut pg_attribute).rows_mut()[at][target] = value;
+
+    for (row, value) in missing_values {
+        Arc::make_mut(&mut pg_attribute).rows_mut()[row][target] = value;
     }
     Ok(pg_attribute)
 }

@@ -66,6 +66,7 @@ pub async fn of_scan(
             return Ok(Arc::new(row));
         }
     };
+
     if let Some(view) = View::named(schema, name) {
         return Ok(Arc::new(cluster::fetch(view, txn.client(), snapshot).await?));
     }
@@ -78,6 +79,7 @@ pub async fn of_scan(
     if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
         return statistics_objects::rows(name, snapshot, session_snapshot, txn.client()).await.map(Arc::new);
     }
+
     let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
     match (schema, name) {
         (PG_CATALOG, "pg_largeobject_metadata") => {
@@ -89,12 +91,14 @@ pub async fn of_scan(
         }
         _ => {}
     }
+
     let table = if lists_own_schema {
         crate::own_schema::table(snapshot, schema, name)?
     } else {
         crate::table(snapshot, schema, name)?
     };
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+
     if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
         return missing_values::fill_missing_values(table, snapshot, session_snapshot);
     }

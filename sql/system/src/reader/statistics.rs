@@ -23,7 +23,6 @@ pub async fn with_sizes(
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let summaries = statistics::summaries(client).await?;
-    let mut sized = pg_class.clone();
     let partitioned_rows = statistics::partitioned::row_counts(client).await?;
     let size = |table: &Table| {
         if table.family.partitioned_by.is_some() {
@@ -34,6 +33,8 @@ pub async fn with_sizes(
         Some((oids::of(table.id), (rows, pages)))
     };
     let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
+
+    let mut sized = pg_class.clone();
     let [oid, tuples, pages] =
         ["oid", "reltuples", "relpages"].map(|name| sized.place(name).expect("a column of pg_class"));
     for row in sized.rows_mut() {
@@ -101,11 +102,13 @@ impl DistributionColumns {
             ],
             _ => [Value::Null, Value::Null, Value::Null],
         };
+
         // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
         let share = distribution.distinct / rows;
         let distinct = if share > 0.1 { -share } else { distribution.distinct };
         let null_share = distribution.null_share as f32;
         let width = distribution.width as i32;
+
         Ok(DistributionColumns {
             scalar_stats: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
             most_common_vals: listed(&distribution.common)?,
@@ -142,6 +145,7 @@ impl DistributionColumns {
             (5, equal_elements, count_histogram, Value::Null),
         ];
         let filled = slots.into_iter().filter(|(_, _, numbers, values)| !(numbers.is_null() && values.is_null()));
+
         // A `tsvector` has no collation, but its lexemes are texts.
         let has_lexemes = self.type_and_collation.1 == 0 && element == Some(pg::oid::TEXT);
         let collation = if has_lexemes { oids::collation_of(PgType::Text) } else { self.type_and_collation.1 };
@@ -149,6 +153,7 @@ impl DistributionColumns {
             [Value::Int2(kind), Value::Oid(operator), Value::Oid(collation), numbers, values]
         }));
         slots.resize(SLOTS, [Value::Int2(0), Value::Oid(0), Value::Oid(0), Value::Null, Value::Null]);
+
         let mut row = vec![Value::Oid(relation), Value::Int2(number), Value::Bool(inherited)];
         row.extend(self.scalar_stats);
         for field in 0..slots[0].len() {
@@ -183,6 +188,7 @@ impl ColumnStatistics {
             let collation = oids::collation_of(index.columns.get(at)?.column_type.pg_type);
             ((index.oid, index.name.to_string()), name, Vec::from_iter(table.visible().map(|(at, _)| at)), collation)
         };
+
         let values = decode(&record.distribution.values, record.type_oid, session_snapshot).ok()?;
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
         let type_and_collation = (record.type_oid, collation);
@@ -230,6 +236,7 @@ pub async fn pg_stats(
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
         let mut columns = table_statistics(table, session_snapshot, client).await?;
         columns.retain(|column| snapshot.check_columns(table, &column.source_columns, acl::SELECT).is_ok());
+
         let row = |statistics: ColumnStatistics| {
             let names = [table.schema.clone(), statistics.relation.1, statistics.column.1].map(Value::Text);
             Vec::from_iter(

@@ -54,24 +54,29 @@ pub async fn rows(
             || (snapshot.check_owner(&Securable::table(table)).is_ok()
                 && !snapshot.has_row_security(table, snapshot.user()))
     };
+
     let mut objects = Vec::new();
     for object in snapshot.of_kind(ObjectKind::Statistics) {
         let table = object.tables.first().and_then(|id| snapshot.by_id(*id));
         objects.extend(table.filter(|table| may_see(table)).map(|table| (object, table)));
     }
+
     let ids = Vec::from_iter(objects.iter().map(|(object, _)| object.id));
     let records = statistics::read_objects(client, &ids).await?;
+
     let mut rows = SystemTable::of(PG_CATALOG, name);
     for ((object, table), record) in objects.into_iter().zip(records) {
         let Some(record) = record else { continue };
-        let Some(own) = snapshot.definition_of(object.id)?.first::<pg::catalog::Statistics>().cloned() else {
+        let Some(catalog_row) = snapshot.definition_of(object.id)?.first::<pg::catalog::Statistics>().cloned() else {
             continue;
         };
-        let columns = table.visible().map(|(_, column)| &column.name).filter(|name| own.columns.contains(name));
-        let expressions = crate::relations::pg_statistic_ext::expressions(snapshot, &own)?;
+
+        let columns = table.visible().map(|(_, column)| &column.name).filter(|name| catalog_row.columns.contains(name));
+        let expressions = crate::relations::pg_statistic_ext::expressions(snapshot, &catalog_row)?;
         let stored_definition =
-            StatisticsDefinition { columns: columns.cloned().collect(), expressions, kinds: own.kinds.clone() };
+            StatisticsDefinition { columns: columns.cloned().collect(), expressions, kinds: catalog_row.kinds.clone() };
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
+
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };
             let shown_object = StatisticsObjectData {
@@ -133,12 +138,12 @@ impl StatisticsObjectData<'_> {
     /// Returns the distribution of each key that is an expression.
     fn expression_distributions(&self) -> SqlResult<Vec<DistributionColumns>> {
         let data = &self.statistics.data;
-        let mut all = Vec::new();
+        let mut distributions = Vec::new();
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
             let pg_type = key.gives().pg_type;
             let value = |number: u32| self.statistics.value(at, number).clone();
             let type_and_collation = (pg_type.oid(), oids::collation_of(pg_type));
-            all.push(DistributionColumns::new(
+            distributions.push(DistributionColumns::new(
                 &data.keys[at],
                 data.rows as f64,
                 type_and_collation,
@@ -146,7 +151,7 @@ impl StatisticsObjectData<'_> {
                 self.session_snapshot,
             )?);
         }
-        Ok(all)
+        Ok(distributions)
     }
 
     fn data_row(&self) -> SqlResult<Vec<Value>> {
@@ -157,6 +162,7 @@ impl StatisticsObjectData<'_> {
         );
         let expressions =
             self.expression_distributions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
+
         Ok(vec![
             Value::Oid(pg::oids::oid_of_relation(self.object.id)),
             Value::Bool(self.inherited),
@@ -185,6 +191,7 @@ impl StatisticsObjectData<'_> {
             let values = Vec::from_iter(items.iter().flat_map(|item| &item.values).map(cell));
             if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array { dims: dims.into(), values })) }
         };
+
         row.extend(
             [&definition.columns, &definition.expressions]
                 .map(|texts| array_or_null(texts.iter().cloned().map(Value::Text))),

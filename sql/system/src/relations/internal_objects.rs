@@ -21,6 +21,7 @@ pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
             let constraint = Address::new(PG_CONSTRAINT, trigger.constraint);
             add(Address::new(TRIGGERS, trigger.oid), DependencyKind::Internal, constraint);
         }
+
         let Some(toast) = ToastTable::of(table) else { continue };
         let address = Address::relation(toast.oid);
         add(address, DependencyKind::Internal, table.address());
@@ -54,6 +55,7 @@ pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option
     if let Some(text) = describe_system_relation(catalog, address) {
         return Some(text);
     }
+
     let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;
     let [(_, table), (_, index)] = toast.relations();
     let schema = toast.schema();
@@ -62,6 +64,7 @@ pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option
     } else {
         format!("index {schema}.{index}")
     };
+
     match address.column.checked_sub(1) {
         None => Some(whole),
         Some(at) => {

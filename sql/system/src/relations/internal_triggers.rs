@@ -80,6 +80,7 @@ impl InternalTrigger<'_> {
             Deferral::Immediate => "DEFERRABLE INITIALLY IMMEDIATE",
             Deferral::Deferred => "DEFERRABLE INITIALLY DEFERRED",
         };
+
         let name = quoted(&self.name());
         let events = self.events.1;
         let function = quoted(self.function.1);
@@ -96,10 +97,12 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
             triggers.extend(action_triggers(child, table, key, key.id, None));
         }
     }
+
     for constraint in catalog.partition_constraints(table).into_iter().filter(|constraint| constraint.key.enforced) {
         let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
         triggers.extend(action_triggers(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
     }
+
     for key in table.foreign_keys.iter().filter(|key| key.enforced) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
         let above = catalog.inherited_key(table, key).map(|(_, above)| above.id);
@@ -146,6 +149,7 @@ fn action_triggers<'a>(
         Action::SetDefault => [(1652, "RI_FKey_setdefault_del"), (1653, "RI_FKey_setdefault_upd")],
         Action::NoAction => [(1654, "RI_FKey_noaction_del"), (1655, "RI_FKey_noaction_upd")],
     };
+
     let both = [
         (ACTION_ON_DELETE, DELETE, key.on_delete, functions(key.on_delete)[0]),
         (ACTION_ON_UPDATE, UPDATE, key.on_update, functions(key.on_update)[1]),

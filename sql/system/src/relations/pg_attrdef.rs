@@ -17,6 +17,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let tree = text(default_placeholder(relation, position));
         rows.push(&[("oid", oid(own_oid)), ("adrelid", oid(relation)), ("adnum", int2(number)), ("adbin", tree)]);
     };
+
     for table in snapshot.tables() {
         for (position, (_, column)) in (1..).zip(table.visible()) {
             if column.default.is_some() || column.generated.is_some() {
@@ -24,6 +25,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             }
         }
     }
+
     // The first statement of a view creates it, so one without further statements has no defaults.
     for view in snapshot.of_kind(ObjectKind::View).filter(|view| view.statements.len() > 1) {
         let Some(relation) = Catalog::relation(snapshot, oids::view(view.id)) else { continue };

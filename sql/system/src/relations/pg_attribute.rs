@@ -22,22 +22,34 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for table in snapshot.tables() {
         let mut next = 1;
         for (_, column) in table.visible() {
-            (next..column.id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
+            for number in next..column.id {
+                push_dropped(&mut rows, oids::of(table.id), number);
+            }
             push_column(&mut rows, snapshot, table, column);
             next = column.id + 1;
         }
-        (next..table.next_column_id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
+        for number in next..table.next_column_id {
+            push_dropped(&mut rows, oids::of(table.id), number);
+        }
+
         push_templates(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
-        indexes::of(table).for_each(|index| push_index(&mut rows, table, &index));
-        ToastTable::of(table).into_iter().for_each(|toast| push_toast(&mut rows, toast));
+        for index in indexes::of(table) {
+            push_index(&mut rows, table, &index);
+        }
+        if let Some(toast) = ToastTable::of(table) {
+            push_toast(&mut rows, toast);
+        }
     }
+
     for sequence in snapshot.sequences() {
         push_templates(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
         push_templates(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
     }
+
     for relation in user_objects::relations(snapshot)? {
         push_columns_of(&mut rows, &relation);
     }
+
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
@@ -45,20 +57,26 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 /// Adds the columns of a view or a composite type.
 pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Relation) {
     let mut next = 1;
-    for own in &relation.columns {
-        let number = own.number as u32;
-        let pg_type = PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty));
-        (next..number).for_each(|number| push_dropped(rows, relation.oid, number));
-        let column = ColumnDescriptor::new(number, &own.name, ColumnType { pg_type, type_mod: own.typmod });
+    for attribute in &relation.columns {
+        let number = attribute.number as u32;
+        for dropped_number in next..number {
+            push_dropped(rows, relation.oid, dropped_number);
+        }
+
+        let pg_type = PgType::of_column(attribute.ty).unwrap_or(PgType::Other(attribute.ty));
+        let column = ColumnDescriptor::new(number, &attribute.name, ColumnType { pg_type, type_mod: attribute.typmod });
         push_attribute(rows, relation.oid, number, &column);
         rows.amend(&[
-            ("atttypid", oid(own.ty)),
-            ("attcollation", oid(own.collation)),
-            ("atthasdef", truth(own.default.is_some())),
+            ("atttypid", oid(attribute.ty)),
+            ("attcollation", oid(attribute.collation)),
+            ("atthasdef", truth(attribute.default.is_some())),
         ]);
         next = number + 1;
     }
-    (next..=relation.last_attribute as u32).for_each(|number| push_dropped(rows, relation.oid, number));
+
+    for number in next..=relation.last_attribute as u32 {
+        push_dropped(rows, relation.oid, number);
+    }
 }
 
 fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
@@ -67,12 +85,14 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
     rows.amend(&[("attinhcount", int2(parents as i16)), ("attislocal", truth(is_local))]);
     rows.amend(&[("attnotnull", truth(table.rejects_null(column)))]);
+
     if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
         rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
     }
     if table.shows_missing_value(column) {
         rows.amend(&[("atthasmissing", truth(true))]);
     }
+
     let target = table.annotation(AnnotationKind::Statistics, column.id).and_then(|target| target.parse().ok());
     set_statistics_target(rows, target.unwrap_or(-1));
     for (topic, name) in [
@@ -80,7 +100,9 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
         (AnnotationKind::Compression, "attcompression"),
         (AnnotationKind::Collation, "attcollation"),
     ] {
-        table.annotation(topic, column.id).into_iter().for_each(|annotation| rows.amend(&[(name, text(annotation))]));
+        if let Some(annotation) = table.annotation(topic, column.id) {
+            rows.amend(&[(name, text(annotation))]);
+        }
     }
 }
 
@@ -145,6 +167,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
     let type_row = pg::catalog::type_of(column.column_type.pg_type.oid()).map(|row| row.layout);
     let letter =
         |field: fn(pg::catalog::TypeLayout) -> u8| text(type_row.map_or('i', |row| char::from(field(row))).to_string());
+
     rows.push(&[
         ("attrelid", oid(relation)),
         ("attname", text(&column.name)),

@@ -24,7 +24,10 @@ use crate::objects::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
-    snapshot.tables().for_each(|table| push_table(&mut rows, snapshot, table));
+    for table in snapshot.tables() {
+        push_table(&mut rows, snapshot, table);
+    }
+
     for sequence in snapshot.sequences() {
         let namespace = oids::schema_of(snapshot, &sequence.schema);
         let oid = oids::of(sequence.id);
@@ -38,19 +41,21 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let relation = PgClassRow { oid, name, namespace, kind: "S", column_count: 3, ..PgClassRow::default() };
         push_relation(&mut rows, &PgClassRow { persistence, ..relation });
     }
-    for own in user_objects::relations(snapshot)? {
-        let is_view = own.view.is_some();
-        let options = own.options.join(",");
-        let object = pg::oids::object_of(own.oid).and_then(|id| snapshot.object(id));
+
+    for relation in user_objects::relations(snapshot)? {
+        let is_view = relation.view.is_some();
+        let options = relation.options.join(",");
+        let object = pg::oids::object_of(relation.oid).and_then(|id| snapshot.object(id));
         let mut users = object.iter().flat_map(|object| snapshot.users_of(object.id));
+
         push_relation(
             &mut rows,
             &PgClassRow {
-                oid: own.oid,
-                name: &own.name,
-                namespace: own.namespace,
+                oid: relation.oid,
+                name: &relation.name,
+                namespace: relation.namespace,
                 kind: if is_view { "v" } else { "c" },
-                column_count: own.columns.len().max(own.last_attribute as usize),
+                column_count: relation.columns.len().max(relation.last_attribute as usize),
                 persistence: object.and_then(|object| persistence(&object.schema, None)),
                 has_triggers: is_view && users.any(|user| user.kind == pg::ObjectKind::Trigger),
                 has_rules: is_view,
@@ -58,8 +63,9 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                 ..PgClassRow::default()
             },
         );
-        rows.amend(&[("reltype", oid(own.row_type))]);
+        rows.amend(&[("reltype", oid(relation.row_type))]);
     }
+
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
@@ -81,7 +87,7 @@ pub(crate) fn push_cluster_view(rows: &mut SystemTable, view: &pg::catalog::Rela
 /// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
 fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
     let is_unlogged = table.is_some_and(|table| table.annotation(AnnotationKind::Unlogged, WHOLE).is_some());
-    schema.starts_with(TEMPORARY).then_some("t").or(is_unlogged.then_some("u"))
+    if schema.starts_with(TEMPORARY) { Some("t") } else { is_unlogged.then_some("u") }
 }
 
 /// The columns of a `pg_class` row that vary between relations.
@@ -239,6 +245,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     });
     let hints = stored_options(table).into_iter();
     let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");
+
     push_relation(
         rows,
         &PgClassRow {
@@ -269,33 +276,35 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         ("relreplident", text(table.replica_identity_letter())),
         ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
     ]);
+
     if let Some(toast) = ToastTable::of(table) {
         push_toast(rows, toast, persistence, table.annotation(AnnotationKind::ToastParameters, WHOLE));
     }
+
     let members = partition_members(snapshot, table);
     for index in indexes::of(table) {
         let with = index.on_expressions.filter(|on_expressions| on_expressions.definition.contains(" WITH ("));
         let plain = || crate::functions::index_parameters(table, index.oid).join(",");
         let options = with.map_or_else(plain, |on_expressions| on_expressions.clauses().parameters.join(","));
         let options = Some(options.as_str()).filter(|options| !options.is_empty());
+
         let oid = index.oid;
         let name = index.name;
-        let method = index.method;
-        let columns = index.columns.len();
-        let kind = if partitioned { "I" } else { "i" };
-        let family = Some(&table.family);
         let relation = PgClassRow {
             oid,
             name,
             namespace,
-            kind,
-            access_method: method,
-            column_count: columns,
-            relationships: family,
+            kind: if partitioned { "I" } else { "i" },
+            access_method: index.method,
+            column_count: index.columns.len(),
+            relationships: Some(&table.family),
+            persistence,
+            options,
             ..PgClassRow::default()
         };
-        push_relation(rows, &PgClassRow { persistence, options, ..relation });
+        push_relation(rows, &relation);
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
+
         let has_members = |id: u32| {
             table.annotation(AnnotationKind::FormerIndexChild, id).is_some()
                 || catalog::dependency::index_tree(snapshot, table, id).len() > 1
@@ -336,6 +345,7 @@ fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>, persistence: Option
                 ("relfilenode", oid(toast_oid)),
             ],
         );
+
         if let Some(persistence) = persistence {
             rows.amend(&[("relpersistence", text(persistence))]);
         }

@@ -34,6 +34,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                 ("conbin", text(expression_placeholder(id))),
             ]);
         }
+
         for constraint in table.not_nulls() {
             let parents = snapshot.parents_with_not_null(table, &table.columns[constraint.at].name);
             push_constraint(&mut rows, snapshot, table, (oids::not_null(table, constraint.at), constraint.name), "n");
@@ -46,6 +47,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ]);
         }
     }
+
     for table in snapshot.tables() {
         for key in &table.foreign_keys {
             let Some(parent) = snapshot.by_id(key.parent) else { continue };
@@ -57,6 +59,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push_foreign_key(&mut rows, snapshot, constraint.child, table, &key, Some(constraint.parent_id));
         }
     }
+
     push_object_constraints(&mut rows, snapshot)?;
     Ok(rows)
 }
@@ -64,7 +67,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 /// Adds the constraints of constraint triggers and of domains.
 fn push_object_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (trigger, _) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
         let Some((constraint, table)) = trigger.constraint.zip(Catalog::relation(snapshot, trigger.relation)) else {
             continue;
@@ -76,6 +79,7 @@ fn push_object_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -
         ]);
         rows.amend(&[("conislocal", truth(true)), ("coninhcount", int2(0)), ("connoinherit", truth(true))]);
     }
+
     for domain in user_objects::types(snapshot)? {
         for constraint in domain.domain().iter().flat_map(|domain| &domain.constraints) {
             let condition = constraint.check.as_ref().map(|_| text(expression_placeholder(constraint.oid)));
@@ -140,6 +144,7 @@ fn push_index_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot, ta
             ("conexclop", exclusions::operators(table, id)),
         ]);
     };
+
     if let Some(name) = &table.primary_key {
         push(PRIMARY_INDEX, name, ("p", Deferral::Never), attnum_array(table, table.key.iter().copied()));
     }

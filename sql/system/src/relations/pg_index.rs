@@ -28,6 +28,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
     /// The oids of the operator classes `oid_ops` and `int4_ops`.
     const CLASSES: [u32; 2] = [1981, 1978];
+
     let mut model = SystemTable::of(PG_CATALOG, "pg_index");
     model.push(&[("indnatts", int2(2)), ("indnkeyatts", int2(2))]);
     for (name, numbers) in [("indkey", [1, 2]), ("indcollation", [0, 0]), ("indclass", CLASSES), ("indoption", [0, 0])]
@@ -38,6 +39,7 @@ fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
     let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
     model.amend(&set.map(|name| (name, truth(true))));
     model.amend(&unset.map(|name| (name, truth(false))));
+
     for toast in ToastTable::all(snapshot) {
         rows.push_like(&model.rows()[0], &[("indexrelid", oid(toast.index())), ("indrelid", oid(toast.oid))]);
     }
@@ -54,6 +56,7 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
     if let Some((_, column)) = table.visible().find(|(_, column)| column.id == key.number) {
         return table.collation_of(column);
     }
+
     let derived = || {
         let key = &index.on_expressions?.keys.get(at)?.expr;
         Some(snapshot.analyze_stored(table, (TextKind::Expression, key)).ok()?.first()?.collation)
@@ -68,10 +71,11 @@ fn push_index(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
     let placeholder =
         |is_present: bool, make: fn(u32) -> String| if is_present { text(make(index.oid)) } else { Datum::Null };
-    let has_predicate = index.on_expressions.is_some_and(|own| own.predicate.is_some());
+    let has_predicate = index.on_expressions.is_some_and(|expression_index| expression_index.predicate.is_some());
     let id = table.index_id(index.name).unwrap_or_default();
     let is_chosen =
         |topic| truth(table.annotation(topic, WHOLE).is_some_and(|annotation| annotation.parse() == Ok(index.oid)));
+
     rows.push(&[
         ("indexrelid", oid(index.oid)),
         ("indrelid", oid(oids::of(table.id))),

@@ -20,6 +20,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("inhdetachpending", truth(pg::oids::id_of(child).is_some_and(|id| snapshot.is_detach_pending(id)))),
         ]);
     };
+
     for table in snapshot.tables() {
         for (number, parent) in (1..).zip(&table.family.parents) {
             push(oids::of(table.id), oids::of(*parent), number);

@@ -26,6 +26,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             Some(column) => column.id.to_string(),
             None => "0".to_owned(),
         };
+
         rows.push(&[
             ("partrelid", oid(oids::of(table.id))),
             ("partstrat", text(key.strategy.to_string())),

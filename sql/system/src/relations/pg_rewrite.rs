@@ -26,6 +26,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("ev_qual", text("<>")),
         ]);
     }
+
     for rule in user_objects::rows::<Rule>(snapshot)? {
         let object = pg::oids::object_of(rule.oid).and_then(|id| snapshot.object(id));
         rows.push(&[

@@ -20,7 +20,7 @@ use crate::{
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
     for (trigger, parent) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
         let constraint = trigger.constraint.unwrap_or_default();
         let arguments = trigger.arguments.iter().flat_map(|argument| argument.bytes().chain([0]));
@@ -46,6 +46,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             trigger.new_table.as_ref(),
         ]]);
     }
+
     push_internal(&mut rows, snapshot);
     Ok(rows)
 }
