@@ -56,15 +56,17 @@ impl<K: Hash + Eq, V> AgingCache<K, V> {
 
     /// Removes and returns the entries for which `is_obsolete` holds. The others keep their order and age.
     pub fn evict_where(&mut self, is_obsolete: impl Fn(&K, &V) -> bool) -> Vec<(K, V)> {
+        if !self.entries.iter().any(|(key, (_, value))| is_obsolete(key, value)) {
+            return Vec::new();
+        }
+
         let mut evicted = Vec::new();
-        if self.entries.iter().any(|(key, (_, value))| is_obsolete(key, value)) {
-            for _ in 0..self.entries.len() {
-                let Some((key, entry)) = self.entries.pop_lru() else { break };
-                if is_obsolete(&key, &entry.1) {
-                    evicted.push((key, entry.1))
-                } else {
-                    drop(self.entries.push(key, entry))
-                }
+        for _ in 0..self.entries.len() {
+            let Some((key, entry)) = self.entries.pop_lru() else { break };
+            if is_obsolete(&key, &entry.1) {
+                evicted.push((key, entry.1));
+            } else {
+                self.entries.push(key, entry);
             }
         }
         evicted

@@ -103,8 +103,9 @@ impl CatalogSnapshot {
         if let Some(object) = object_of(oid).or(table_of(oid)).and_then(|id| self.object(id)) {
             return Some(if class == PG_NAMESPACE { Entity::Schema(&object.name) } else { Entity::Object(object) });
         }
+
         let position = |table: &Table, id: u32| table.columns.iter().position(|column| column.id == id);
-        let is_it = |(candidate, _): &(u32, &String)| *candidate == oid;
+        let has_oid = |(candidate, _): &(u32, &String)| *candidate == oid;
         match (class, self.table_with(oid)) {
             (PG_NAMESPACE, _) if oid == oids::PUBLIC_NAMESPACE => Some(Entity::Schema(PUBLIC_SCHEMA)),
             (PG_ATTRDEF, _) => {
@@ -119,12 +120,12 @@ impl CatalogSnapshot {
             (PG_CONSTRAINT, Some(_)) if let Some(constraint) = self.partition_constraint_with(oid) => {
                 Some(Entity::Constraint(constraint.child, constraint.name))
             }
-            (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(is_it)?.1)),
+            (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(has_oid)?.1)),
             (PG_CLASS, Some(table)) if column != 0 => {
                 Some(Entity::Column(table, position(table, column).filter(|_| oid == oids::of(table.id))?))
             }
             (PG_CLASS, Some(table)) if address == table.address() => Some(Entity::Table(table)),
-            (PG_CLASS, Some(table)) => Some(Entity::Index(table, oids::indexes(table).find(is_it)?.1)),
+            (PG_CLASS, Some(table)) => Some(Entity::Index(table, oids::indexes(table).find(has_oid)?.1)),
             (PG_CLASS, None) => self.sequence(id_of(oid)?).map(Entity::Sequence),
             _ => None,
         }
@@ -169,6 +170,7 @@ impl CatalogSnapshot {
         if let Some(address) = self.object(id).and_then(|object| object.own_address()) {
             return Ok(vec![address]);
         }
+
         Ok(match self.object(id).map(|object| object.kind) {
             None => vec![Address::relation(oids::of(id))],
             Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
@@ -236,6 +238,7 @@ impl CatalogSnapshot {
         let relation = |table: &Table| self.shown_relation(&table.schema, &table.name);
         let whole = |table: &Table| format!("{} {}", Securable::table(table).class.noun(), relation(table));
         let column = |table: &Table, at: usize| format!("column {} of {}", table.columns[at].name, whole(table));
+
         match self.entity(address) {
             None => format!("object {}", address.oid),
             Some(Entity::Schema(name)) => format!("schema {name}"),

@@ -310,6 +310,7 @@ impl From<pg::Error> for SqlError {
         if let Some(hint) = error.hint() {
             converted = converted.with_hint(hint.to_owned());
         }
+
         let object = |kind| pg::error_object_name(&error, kind).map(str::to_owned);
         let report = &mut *converted.0;
         report.redaction = Redaction::of(&error);
@@ -621,6 +622,7 @@ impl From<kv::Error> for SqlError {
 fn deadlock_error(deadlock: &kv::deadlock::Deadlock) -> SqlError {
     let mut error = SqlError::new(SqlState::DEADLOCK_DETECTED, "deadlock detected");
     error.0.is_new_deadlock = true;
+
     let mut edges = Vec::new();
     for wait in &deadlock.cycle {
         // As in PostgreSQL, only the log gets the statements, which may hold values that the victim may not read.
@@ -667,6 +669,7 @@ pub fn outside(error: SqlError) -> pg::Error {
         let offset = position.map(|at| query.chars().take(at.saturating_sub(1) as usize).map(char::len_utf8).sum());
         converted = converted.with_internal(query.clone(), offset);
     }
+
     let object = &error.object;
     let names = [
         (pg::ErrorObject::Schema, &object.schema),
@@ -680,6 +683,7 @@ pub fn outside(error: SqlError) -> pg::Error {
             converted = converted.with_object(kind, name.clone());
         }
     }
+
     if let Some(redaction) = &error.redaction {
         converted = redaction.attach_to(converted);
     }

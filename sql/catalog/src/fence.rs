@@ -102,6 +102,7 @@ impl SchemaFence {
                 state.table_locks.push((*table, *mode));
             }
         }
+
         if !past && !self.barriers.are_none() {
             let new = state.table_locks.split_off(before);
             let stopped = new
@@ -115,6 +116,9 @@ impl SchemaFence {
             }
             state.table_locks.extend(new);
         }
+
+        // The version is read after the locks are recorded, so that a new catalog either shows here or finds them in
+        // `doom`.
         if current() == planned { FenceOutcome::Yes } else { FenceOutcome::Stale }
     }
     /// Records that the transaction was granted a strong table lock (SHARE UPDATE EXCLUSIVE or above).
@@ -170,6 +174,7 @@ impl SchemaFence {
         state.max_commit_ts = None;
         self.start_ts.store(0, Ordering::Relaxed);
         self.doomed.store(false, Ordering::Release);
+
         if std::mem::take(&mut state.committing) {
             self.ended.notify_waiters();
         }
@@ -189,6 +194,7 @@ impl SchemaFence {
         if !changed.iter().any(is_broken) {
             return false;
         }
+
         if !state.committing {
             self.doomed.store(true, Ordering::Release);
         }
@@ -267,6 +273,7 @@ mod tests {
         assert!(!fence.doom(&[(100, Change::Writes)]) && fence.check().is_ok());
         assert!(!fence.doom(&[(100, Change::Rows)]));
         assert!(fence.check().is_err() && fence.begin_commit().is_err());
+
         fence.end();
         assert!(fence.check().is_ok());
         assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 6), FenceOutcome::Stale);
@@ -316,14 +323,17 @@ mod tests {
         fence.enter(&[(99, Mode::AccessShare)], false, 5, || 5);
         let strong = Modes::of([Mode::AccessExclusive]);
         fence.barriers.set(100, Holder { session: OTHER, turn: 1, modes: strong });
+
         let both = [(101, Mode::AccessShare), (100, Mode::AccessShare)];
         assert_eq!(fence.enter(&both, false, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
         assert_eq!(fence.place(), 1);
+
         assert_eq!(fence.enter(&both, true, 5, || 5), FenceOutcome::Yes);
         assert_eq!(fence.against(100, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
             fence.against(100, strong, ME).is_none() && fence.against(100, Modes::of([Mode::Share]), OTHER).is_none()
         );
+
         fence.end_since(1);
         assert!(fence.against(100, strong, OTHER).is_none());
     }

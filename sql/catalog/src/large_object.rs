@@ -164,14 +164,16 @@ impl LargeObjects {
 
     /// Returns the oid and the metadata of each object that `is_wanted` selects, ordered by oid.
     pub async fn list(&self, is_wanted: impl Fn(&Metadata) -> bool + Send + Sync) -> SqlResult<Vec<(u32, Metadata)>> {
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         self.scan(ScanOptions { range: self.range(METADATA), ..Default::default() }, |key, value| {
             let object = (number_from_key_end(&key, 0)?, record_of::<Metadata>(&value)?);
-            found.extend(is_wanted(&object.1).then_some(object));
+            if is_wanted(&object.1) {
+                objects.push(object);
+            }
             Ok(())
         })
         .await?;
-        Ok(found)
+        Ok(objects)
     }
 
     /// Calls `see` with the oid, the number and the bytes of each page of each object.
@@ -217,6 +219,7 @@ impl LargeObjects {
         if length == 0 {
             return Ok(data);
         }
+
         let range =
             KeyRange::new(self.page_key(oid, offset / PAGE_BYTES), self.page_key(oid, end.div_ceil(PAGE_BYTES)));
         self.scan(ScanOptions { range, ..Default::default() }, |key, page| {
@@ -246,15 +249,18 @@ impl LargeObjects {
             let within = (offset % PAGE_BYTES) as usize;
             let (piece, rest) = data.split_at(data.len().min(PAGE_BYTES as usize - within));
             let is_whole = piece.len() as u64 == PAGE_BYTES;
+
             let mut page = if is_whole { Vec::new() } else { self.read_page(oid, &metadata, number).await? };
             page.resize(page.len().max(within + piece.len()), 0);
             page[within..][..piece.len()].copy_from_slice(piece);
             self.txn.put_covered(self.page_key(oid, number), page.into())?;
-            offset = offset + piece.len() as u64;
+
+            offset += piece.len() as u64;
             data = rest;
             metadata.length = metadata.length.max(offset);
             self.txn.make_room().await?;
         }
+
         self.put(oid, &metadata).await
     }
 

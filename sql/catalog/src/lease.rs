@@ -92,9 +92,12 @@ impl Catalogs {
             user_types::learn_committed(&database_catalog);
             (database, Arc::new(database_catalog))
         };
-        let apart = BTreeMap::from_iter(all.databases().map(|database| catalog_of(database.id)));
-        self.by_database.keys().filter(|id| !apart.contains_key(id)).for_each(|id| user_types::mark_dropped(*id));
-        Catalogs { by_database: apart, cluster: Arc::new(all) }
+
+        let by_database = BTreeMap::from_iter(all.databases().map(|database| catalog_of(database.id)));
+        for id in self.by_database.keys().filter(|id| !by_database.contains_key(id)) {
+            user_types::mark_dropped(*id);
+        }
+        Catalogs { by_database, cluster: Arc::new(all) }
     }
 }
 
@@ -211,11 +214,12 @@ impl LeasedCatalog {
         if self.injected_bug.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
+
         // Check only the sessions that exist now. Any later session is blocked by the table lock recorded above.
         let fences = self.all_fences();
         let against = || {
-            let stands = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
-            stands.collect::<Vec<TableUse>>()
+            let conflicts = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
+            conflicts.collect::<Vec<TableUse>>()
         };
         let unused = self.barriers.unused(|| against().is_empty());
         futures::future::select(std::pin::pin!(unused), self.clock.sleep(wait)).await;
@@ -247,15 +251,16 @@ impl LeasedCatalog {
     }
     /// Calls `lost` each time this node's catalog lease expires before its renewal. Never returns.
     pub async fn watch(&self, lost: impl Fn()) {
-        let mut seen = self.lapses();
+        let mut seen_lapses = self.lapses();
         loop {
             let lease = **self.lease.load();
             let left = lease.local_end.since(self.clock.now());
             if left.is_zero() {
                 self.record_expired_lease(lease);
             }
-            if self.lapses() != seen {
-                seen = self.lapses();
+
+            if self.lapses() != seen_lapses {
+                seen_lapses = self.lapses();
                 lost();
             }
             self.clock.sleep(left.max(RETRY_PAUSE)).await;
@@ -263,13 +268,17 @@ impl LeasedCatalog {
     }
     fn record_expired_lease(&self, lease: Lease) {
         let mut lapsed = self.expired_leases.lock();
-        if lapsed.last_end != lease.end {
-            *lapsed = ExpiredLeases { count: lapsed.count + 1, last_end: lease.end };
-            if lease.end != Timestamp::ZERO {
-                tracing::warn!(gateway = self.gateway_id, "the catalog lease ran out: open transactions are ended");
-            }
-            if !(self.injected_bug.has(Planted::SkipCatalogAbort) || self.injected_bug.has(Planted::CommitPastLease)) {
-                self.all_fences().iter().for_each(|fence| fence.lapse(lease.end));
+        if lapsed.last_end == lease.end {
+            return;
+        }
+
+        *lapsed = ExpiredLeases { count: lapsed.count + 1, last_end: lease.end };
+        if lease.end != Timestamp::ZERO {
+            tracing::warn!(gateway = self.gateway_id, "the catalog lease ran out: open transactions are ended");
+        }
+        if !(self.injected_bug.has(Planted::SkipCatalogAbort) || self.injected_bug.has(Planted::CommitPastLease)) {
+            for fence in self.all_fences() {
+                fence.lapse(lease.end);
             }
         }
     }
@@ -334,29 +343,32 @@ impl LeasedCatalog {
     /// Tells the placement driver (PD) that this node uses catalog version `acknowledged`, and takes a new lease. If
     /// `time` is recent, it is used instead of requesting a new timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
-        let PdTime { requested_at: asked, timestamp: now } =
+        let PdTime { requested_at, timestamp: now } =
             match time.filter(|time| self.clock.now().since(time.requested_at) < RECENT) {
                 Some(time) => time,
                 None => self.fetch_pd_time().await?,
             };
-        let granted = self.pd.catalog_lease(self.gateway_id, acknowledged, wait).await?;
+        let response = self.pd.catalog_lease(self.gateway_id, acknowledged, wait).await?;
+
         let old = **self.lease.load();
-        let end = Timestamp(granted.expires_at);
+        let end = Timestamp(response.expires_at);
         if self.clock.now() >= old.local_end {
             self.record_expired_lease(old);
+            // Changes may have been missed without a lease, so they are loaded before the new lease takes effect.
             if old.end != Timestamp::ZERO {
                 self.load_locks_and_catalog().await?;
             }
         }
+
         // Cap the lease's length, because PD's clock may have jumped forward between issuing the timestamps `now` and
         // `end`.
         let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
         self.lease.store(Arc::new(Lease {
             end,
-            local_end: asked + (length - length / DRIFT_DIVISOR),
+            local_end: requested_at + (length - length / DRIFT_DIVISOR),
             renewed_at: self.clock.now(),
         }));
-        Ok(granted)
+        Ok(response)
     }
 
     /// Loads and installs the newest catalog. Returns the timestamp of the read, which is later than that catalog's
@@ -375,15 +387,21 @@ impl LeasedCatalog {
         if update.version <= old.cluster.version {
             return;
         }
+
         let mut all = update.apply_to(&old.cluster);
         let changed = all.record_changes_since(&old.cluster, update.affected_tables(&old.cluster), at);
         self.current.store(Arc::new(old.next(all, update)));
+
+        // The new catalog is stored first. A statement that enters its fence too late to be doomed then finds its plan
+        // stale.
         let fences = self.all_fences();
         let changed = if self.injected_bug.has(Planted::SkipCatalogAbort) { Vec::new() } else { changed };
         let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();
         for fence in committing {
             fence.committed().await;
         }
+
+        // The version is acknowledged only after the commits that used the old definitions have ended.
         self.version.send_replace(update.version);
     }
 }

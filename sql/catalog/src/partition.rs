@@ -72,12 +72,14 @@ impl CatalogSnapshot {
         let session = SessionSnapshot::default();
         let runtime = Runtime::for_analysis(&session, &catalog);
         let mut analyzer = Analyzer::new(&catalog, &session);
+
         let mut bounds = Vec::new();
         for child in table.family.children.iter().filter(|id| Some(**id) != omitted).filter_map(|id| self.by_id(*id)) {
             if let Some(partition) = &child.family.partition {
                 bounds.push((oid_of(child.id), read_bound(&runtime, &key, &partition.bound)?));
             }
         }
+
         let keys = key.parts.iter().map(|part| analyzer.finish_expression(part.expr.clone()));
         let keys = keys.collect::<pg::Result<_>>()?;
         let label = analyzer.partition_key_labels(&key, &relation, true)?.join(", ");
@@ -113,15 +115,18 @@ impl CatalogSnapshot {
     /// or the table and its descendants, level by level. The temporary tables of other sessions are left out.
     pub fn family_of(&self, oid: u32) -> Vec<u32> {
         let Some(root) = id_of(oid).and_then(|id| self.by_id(id)) else { return vec![oid] };
-        let mut next = VecDeque::from([root]);
+
+        let mut queue = VecDeque::from([root]);
         let mut seen = std::collections::BTreeSet::new();
-        let mut found = Vec::new();
-        while let Some(table) = next.pop_front() {
-            found.extend(table.family.partitioned_by.is_none().then(|| oid_of(table.id)));
+        let mut oids = Vec::new();
+        while let Some(table) = queue.pop_front() {
+            if table.family.partitioned_by.is_none() {
+                oids.push(oid_of(table.id));
+            }
             let children = table.family.children.iter().filter(|id| seen.insert(**id) && !self.omits_partition(**id));
-            next.extend(children.filter_map(|id| self.by_id(*id)).filter(|child| !self.is_other_temporary(child)));
+            queue.extend(children.filter_map(|id| self.by_id(*id)).filter(|child| !self.is_other_temporary(child)));
         }
-        found
+        oids
     }
 
     /// Checks the bound of the new partition `name` of `parent`, and returns its stored form. `at` is its position in the
@@ -189,6 +194,7 @@ impl CatalogSnapshot {
         let mut texts = Vec::new();
         let mut child = table;
         let _current = Runtime::for_analysis(&session, &catalog);
+
         while let Some(parent) = self.partitioned(child) {
             let level = self.partitioning(parent)?;
             let table = oid_of(parent.id);
@@ -199,6 +205,7 @@ impl CatalogSnapshot {
             }
             child = parent.id;
         }
+
         texts.reverse();
         Ok(if texts.len() > 1 { Some(format!("({})", texts.join(" AND "))) } else { texts.pop() })
     }

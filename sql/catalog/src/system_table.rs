@@ -126,15 +126,17 @@ impl SystemTable {
             }
             Some(index)
         });
+
         let values =
             if let Value::Array(array) = value { array.values.iter().flatten().collect() } else { vec![value] };
-        let mut found: Vec<usize> = Vec::new();
+        let mut positions: Vec<usize> = Vec::new();
         for value in values.into_iter().filter(|value| !value.is_null()) {
-            found.extend(index.as_ref()?.get(&IndexKey::from_value(value)?).into_iter().flatten());
+            positions.extend(index.as_ref()?.get(&IndexKey::from_value(value)?).into_iter().flatten());
         }
-        found.sort_unstable();
-        found.dedup();
-        Some(found)
+
+        positions.sort_unstable();
+        positions.dedup();
+        Some(positions)
     }
 }
 

@@ -110,12 +110,14 @@ fn may_have_long_rows(table: &TableDescriptor) -> bool {
             Some(b'i') => 4,
             _ => 8,
         };
+
         let fixed = usize::try_from(column.column_type.pg_type.row().len).ok();
         let greatest = fixed.or_else(|| max_value_size(column.column_type));
         bytes = bytes.next_multiple_of(alignment) + greatest.unwrap_or(0);
         is_bounded &= greatest.is_some();
         is_movable |= fixed.is_none() && storage(table, column) != 'p';
     }
+
     let header = ROW_HEADER_BYTES + (table.next_column_id.saturating_sub(1) as usize).div_ceil(8);
     is_movable && (!is_bounded || header.next_multiple_of(8) + bytes.next_multiple_of(8) > MAX_ROW_BYTES)
 }

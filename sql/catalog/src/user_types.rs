@@ -90,10 +90,12 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
     if previous.as_ref().is_some_and(|previous| previous.generation() == catalog.generation()) {
         return;
     }
+
     // Work outside a session may still need the uncommitted types of a transaction, unless the commit has changed types.
     let keeps_latest = previous.zip(database.latest.load_full()).is_some_and(|(previous, latest)| {
         previous.type_generation() == catalog.type_generation() && latest.type_generation() != catalog.type_generation()
     });
+
     let catalog = publish(catalog);
     database.committed.store(Some(Arc::clone(&catalog)));
     match database.latest.load_full().filter(|_| keeps_latest) {
@@ -131,13 +133,17 @@ pub fn evict_dropped() {
 pub fn learn(catalog: &CatalogSnapshot) {
     let database = database_types(catalog.searched().database);
     let committed = database.committed.load_full();
-    let has_same_types = committed.as_ref().is_some_and(|own| own.type_generation() == catalog.type_generation());
+    let has_same_types =
+        committed.as_ref().is_some_and(|committed| committed.type_generation() == catalog.type_generation());
     let is_committed = has_same_types
-        && (!catalog.private || committed.as_ref().is_some_and(|own| own.generation() == catalog.generation()));
+        && (!catalog.private
+            || committed.as_ref().is_some_and(|committed| committed.generation() == catalog.generation()));
+
     let uncommitted = (!is_committed).then(|| publish(catalog));
     if database.latest.load().as_ref().is_none_or(|latest| latest.type_generation() != catalog.type_generation()) {
         database.latest.store(Some(uncommitted.clone().unwrap_or_else(|| publish(catalog))));
     }
+
     _ = SESSION.try_with(|session| {
         if Arc::ptr_eq(&session.database, &database) {
             session.uncommitted.store(uncommitted);
@@ -167,10 +173,11 @@ impl ReferencedRoutines {
     /// Returns a catalog for analysing the expressions: the one that the session or their database has learned last,
     /// with the versions of the functions, operators and relations that are listed here.
     pub fn catalog(&self) -> CatalogSnapshot {
-        let own = visible_catalog().filter(|catalog| catalog.searched().database == self.database);
-        let base = own.or_else(|| database_types(self.database).latest.load_full());
+        let session_catalog = visible_catalog().filter(|catalog| catalog.searched().database == self.database);
+        let base = session_catalog.or_else(|| database_types(self.database).latest.load_full());
         let mut catalog = base.map(Arc::unwrap_or_clone).unwrap_or_default();
         catalog.search(crate::snapshot::SearchPathAndRole { database: self.database, ..Default::default() });
+
         for object in &self.objects {
             if catalog.object(object.id) != Some(object) {
                 catalog.put_object(Arc::clone(object));
@@ -181,10 +188,11 @@ impl ReferencedRoutines {
                 catalog.put_sequence(Arc::clone(sequence));
             }
         }
+
         for (oid, schema, name) in &self.relations {
             // A `regclass` constant needs only the table's name.
             if let Some(id) =
-                pg::oids::id_of(*oid).filter(|id| catalog.table(schema, name).is_none_or(|own| own.id != *id))
+                pg::oids::id_of(*oid).filter(|id| catalog.table(schema, name).is_none_or(|table| table.id != *id))
             {
                 let table = TableDescriptor::new(id, name, Vec::new(), Vec::new());
                 catalog.put(Arc::new(TableDescriptor { schema: schema.clone(), ..table }));

@@ -57,8 +57,9 @@ impl CatalogSnapshot {
         if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
             return false;
         }
+
         let columns = self.columns_of(relation);
-        let covers = |(privilege, is_required): (Privileges, &BTreeSet<i16>)| {
+        let covers = |(privilege, required_columns): (Privileges, &BTreeSet<i16>)| {
             let has =
                 |(number, _): &(u32, String)| self.held_on_column(role, relation, *number).privileges & privilege != 0;
             let has_place = |place: &i16| match usize::try_from(*place) {
@@ -67,8 +68,9 @@ impl CatalogSnapshot {
                 Err(_) => has(&(i32::from(*place).cast_unsigned(), String::new())),
             };
             lacking & privilege == 0
-                || ((!is_required.is_empty() || columns.iter().any(has)) && is_required.iter().all(has_place))
+                || ((!required_columns.is_empty() || columns.iter().any(has)) && required_columns.iter().all(has_place))
         };
+
         [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)]
             .into_iter()
             .all(covers)
@@ -108,6 +110,7 @@ impl Authority for CatalogSnapshot {
         if self.roles().is_superuser(role) || (is_own_view && self.acts_as(role, READ_ALL_STATS)) {
             return Ok(());
         }
+
         let Some(relation) = self.securable(used.relation) else {
             if self.materialized_view_of(used.relation).is_some_and(|view| self.protection(&view).owner == role) {
                 return Ok(());
@@ -116,6 +119,7 @@ impl Authority for CatalogSnapshot {
             let hint = "Members of pg_monitor may read the views of the schema flaredb.";
             return Err(outside(if is_own_view { error.with_hint(hint) } else { error }));
         };
+
         match used.required & !self.held(role, &relation).privileges {
             0 => Ok(()),
             lacking if self.has_column_privileges(role, &relation, used, lacking) => Ok(()),
@@ -151,6 +155,7 @@ impl Authority for CatalogSnapshot {
         let Some(table) = id_of(table).and_then(|id| self.by_id(id)).filter(|table| table.family.row_security) else {
             return Ok(None);
         };
+
         let policy = |protection::Policy { name, command, permissive, using, check, .. }| Policy {
             name,
             command: command as u8,

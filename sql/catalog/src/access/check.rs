@@ -99,12 +99,14 @@ impl CatalogSnapshot {
             let is_own = *object.name == *self.searched().temporary;
             return HeldPrivileges { privileges: if is_own { all } else { 0 }, options: 0 };
         }
+
         let roles = self.roles_of(role, true);
         let protection = self.protection(object);
         let mut held_privileges = match &protection.acl {
             Some(acl) => acl.held(&roles, protection.owner),
             None => default_acl(object.class, protection.owner).held(&roles, protection.owner),
         };
+
         let writes = if object.is_builtin() { 0 } else { acl::INSERT | acl::UPDATE | acl::DELETE };
         for (predefined, privileges) in [(READ_ALL_DATA, acl::SELECT), (WRITE_ALL_DATA, writes)] {
             if roles.contains(&predefined) {
@@ -114,6 +116,7 @@ impl CatalogSnapshot {
         if roles.contains(&MAINTAIN_ALL) {
             held_privileges.privileges |= acl::MAINTAIN;
         }
+
         HeldPrivileges { privileges: held_privileges.privileges & all, options: held_privileges.options & all }
     }
 
@@ -152,13 +155,12 @@ impl CatalogSnapshot {
     /// Checks that the current user owns the object, or has the privileges of its owner.
     pub fn check_owner(&self, object: &Securable) -> SqlResult<()> {
         self.check_schema_usage(object)?;
-        match self.acts_as(self.user(), self.protection(object).owner) {
-            true => Ok(()),
-            false if object.class == Class::Aggregate => {
-                Err(denied(format!("must be owner of function {}", object.name)))
-            }
-            false => Err(denied(format!("must be owner of {} {}", object.class.noun(), object.name))),
+        if self.acts_as(self.user(), self.protection(object).owner) {
+            return Ok(());
         }
+
+        let noun = if object.class == Class::Aggregate { "function" } else { object.class.noun() };
+        Err(denied(format!("must be owner of {noun} {}", object.name)))
     }
 
     /// Checks that the current user has MAINTAIN on a relation, and USAGE on its schema.
@@ -179,14 +181,15 @@ impl CatalogSnapshot {
             let mut columns = self.by_id(table).into_iter().flat_map(|table| &table.columns);
             columns.any(|column| column.sequence == Some(sequence.id) && column.identity.is_some())
         };
-        let any = match used {
+
+        let privileges = match used {
             _ if self.is_superuser() => return Ok(()),
             SequenceUse::Next(tables) if tables.iter().copied().any(is_identity) => return Ok(()),
             SequenceUse::Next(_) => acl::USAGE | acl::UPDATE,
             SequenceUse::Current => acl::USAGE | acl::SELECT,
             SequenceUse::Set => acl::UPDATE,
         };
-        self.check(&Securable::sequence(sequence), any)
+        self.check(&Securable::sequence(sequence), privileges)
     }
 
     /// Returns true if the table's row security policies apply to `role`.
@@ -205,6 +208,7 @@ impl CatalogSnapshot {
         if !self.has_row_security(table, role) {
             return Ok(None);
         }
+
         let roles = self.roles_of(role, true);
         let protection = self.protection(&Securable::table(table));
         if !self.searched().actor.row_security {
@@ -213,6 +217,7 @@ impl CatalogSnapshot {
             let hint = "To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY.";
             return Err(if roles.contains(&protection.owner) { error.with_hint(hint) } else { error });
         }
+
         let binds = |policy: &&Policy| policy.roles.iter().any(|bound| *bound == PUBLIC || roles.contains(bound));
         Ok(Some(protection.policies.iter().filter(binds).cloned().collect()))
     }

@@ -52,6 +52,7 @@ impl<'a> DropClosure<'a> {
         for address in targets {
             closure.visit(*address, DependencyFlags { is_silent: true, ..DependencyFlags::default() }, None)?;
         }
+
         for (address, _) in closure.drop_order.clone() {
             let above =
                 closure.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
@@ -82,21 +83,22 @@ impl<'a> DropClosure<'a> {
         self.drop_order.iter().map(|(address, _)| *address)
     }
 
-    fn visit(&mut self, address: Address, how: DependencyFlags, cause: Option<Address>) -> SqlResult<()> {
-        if let Some(reached) = self.flags_by_address.get_mut(&address) {
-            reached.is_silent |= how.is_silent;
-            reached.with_partition |= how.with_partition;
-            reached.is_normal |= how.is_normal;
+    fn visit(&mut self, address: Address, flags: DependencyFlags, cause: Option<Address>) -> SqlResult<()> {
+        if let Some(earlier_flags) = self.flags_by_address.get_mut(&address) {
+            earlier_flags.is_silent |= flags.is_silent;
+            earlier_flags.with_partition |= flags.with_partition;
+            earlier_flags.is_normal |= flags.is_normal;
         }
         if self.has(address) {
             return Ok(());
         }
+
         let is_owner = |kind| matches!(kind, DependencyKind::Internal | DependencyKind::Extension);
         let owners = self.graph.dependencies(address).into_iter().filter(|row| is_owner(row.kind));
         match Vec::from_iter(owners).into_iter().map(|row| row.referenced).find(|owner| !self.has(*owner)) {
             Some(owner) if cause.is_some() => {
                 self.visit(owner, DependencyFlags { is_normal: true, ..DependencyFlags::default() }, cause)?;
-                return self.visit(address, how, cause);
+                return self.visit(address, flags, cause);
             }
             Some(owner) if self.targets.iter().any(|target| target.covers(owner)) => return Ok(()),
             Some(owner) => {
@@ -104,8 +106,9 @@ impl<'a> DropClosure<'a> {
                     self.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
                 return Err(self.required_by_owner_error(address, above.map_or(owner, |row| row.referenced)));
             }
-            None => self.flags_by_address.insert(address, how),
+            None => self.flags_by_address.insert(address, flags),
         };
+
         let mut dependents = self.graph.dependents(address);
         // Visit the newest dependent first. A table's constraints count as newer than its defaults.
         let order = |dependent: Address| {
@@ -124,6 +127,7 @@ impl<'a> DropClosure<'a> {
                 Some(address),
             )?;
         }
+
         self.drop_order.push((address, cause));
         Ok(())
     }
@@ -152,6 +156,7 @@ impl<'a> DropClosure<'a> {
         };
         let listed = self.drop_order.iter().rev().filter(|(address, _)| is_listed(*address));
         let listed = Vec::from_iter(listed.filter_map(|(address, cause)| Some((*address, (*cause)?))));
+
         let mut lines = Vec::from_iter(listed.iter().take(MAX_LISTED).map(|(address, cause)| {
             if cascade {
                 format!("drop cascades to {}", described(*address))
@@ -164,6 +169,7 @@ impl<'a> DropClosure<'a> {
             1 => lines.push("and 1 other object".to_owned()),
             more => lines.push(format!("and {more} other objects")),
         }
+
         let notice = |message: String| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
         let refusal = match (&lines[..], cascade, &self.targets[..]) {
             ([], ..) => return Ok(None),

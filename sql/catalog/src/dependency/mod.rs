@@ -32,11 +32,14 @@ use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
     let ids = BTreeSet::from_iter(ids);
     let mut rows = DependencySet::default();
-    ids.iter()
-        .filter_map(|id| catalog.by_id(*id))
-        .for_each(|table| of_table::add_dependencies(&mut rows, catalog, table));
-    ids.iter().filter_map(|id| catalog.sequence(*id)).for_each(|sequence| add_sequence(&mut rows, catalog, sequence));
+    for table in ids.iter().filter_map(|id| catalog.by_id(*id)) {
+        of_table::add_dependencies(&mut rows, catalog, table);
+    }
+    for sequence in ids.iter().filter_map(|id| catalog.sequence(*id)) {
+        add_sequence(&mut rows, catalog, sequence);
+    }
     of_object::add_dependencies(&mut rows, catalog, ids.iter().filter_map(|id| catalog.object(*id)));
+
     if let Some(extension) = catalog.extension(pg_cron::NAME) {
         let members = catalog.cron_members().into_iter().filter(|(id, _)| ids.contains(id));
         for address in members.flat_map(|(id, _)| catalog.addresses(id).unwrap_or_default()) {
@@ -156,6 +159,7 @@ impl<'a> Graph<'a> {
             ids.extend(members.chain(catalog.of_kind(pg::ObjectKind::Extension)).map(|member| member.id));
             ids.extend(catalog.cron_members().into_iter().map(|(id, _)| id));
         }
+
         ids.retain(|id| self.loaded_ids.insert(*id));
         for row in of(catalog, ids) {
             self.incoming.entry(row.referenced.whole()).or_default().push(row);
@@ -168,19 +172,13 @@ impl<'a> Graph<'a> {
         if !self.dependents_loaded.insert(id) {
             return Vec::new();
         }
+
         let catalog = self.catalog;
         let mut ids = Vec::from_iter(catalog.users_of(id).map(|user| user.id).chain([id]));
         if let Some(table) = catalog.by_id(id) {
             let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == id));
-            ids.extend(
-                table
-                    .family
-                    .referrers
-                    .iter()
-                    .chain(&table.family.children)
-                    .copied()
-                    .chain(owned.map(|sequence| sequence.id)),
-            );
+            ids.extend(table.family.referrers.iter().chain(&table.family.children).copied());
+            ids.extend(owned.map(|sequence| sequence.id));
         }
         ids.extend(tables_using(catalog, id).map(|table| table.id));
         ids

@@ -25,7 +25,8 @@ pub(super) fn add_dependencies<'a>(
             }
             ObjectKind::Extension => {
                 let address = |extension: &Object| Address::new(PG_EXTENSION, oids::view(extension.id));
-                let required = pg::extensions::named(&object.name).and_then(|known| catalog.extension(known.requires?));
+                let required =
+                    pg::extensions::named(&object.name).and_then(|extension| catalog.extension(extension.requires?));
                 rows.add(address(object), Normal, required.map(address));
                 rows.add(address(object), Normal, [schema_address(catalog, &object.schema)]);
             }
@@ -46,6 +47,7 @@ fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &
     if object.kind == ObjectKind::PublishedSchema {
         rows.add(address, Auto, [schema_address(catalog, &object.schema)]);
     }
+
     if let Some((table, listed)) = object.tables.first().zip(object.published_table()) {
         let table = Address::relation(oids::of(*table));
         rows.add(address, Auto, [table]);
@@ -92,9 +94,11 @@ fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
             }
             _ => dependent,
         };
+
         let is_schema = referenced.class == PG_NAMESPACE && referenced.oid != oids::PG_CATALOG_NAMESPACE;
         rows.add(dependent, kind, (is_schema || is_droppable(catalog, referenced)).then_some(referenced));
     }
+
     let view = match object.kind {
         ObjectKind::View => Some(oids::view(object.id)),
         ObjectKind::Query => object.rule_of.map(oids::of),
@@ -102,12 +106,11 @@ fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
     };
     // A view's rule is part of the view.
     rows.add(rule, Internal, view.map(Address::relation));
+
     if let Some(extension) = object.extension {
         let extension = Address::new(PG_EXTENSION, oids::view(extension));
-        catalog
-            .addresses(object.id)
-            .into_iter()
-            .flatten()
-            .for_each(|address| rows.add(address, Extension, [extension]));
+        for address in catalog.addresses(object.id).into_iter().flatten() {
+            rows.add(address, Extension, [extension]);
+        }
     }
 }

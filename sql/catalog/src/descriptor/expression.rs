@@ -63,6 +63,7 @@ impl ExpressionIndex {
         let Ok(create) = analyzer::ddl::CreateIndex::parse(&self.definition) else {
             return IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], ..IndexClauses::default() };
         };
+
         let keys = create.keys.into_iter().map(|key| KeyClauses {
             class: key.class,
             descending: key.descending,

@@ -97,6 +97,7 @@ impl ForeignKeyDescriptor {
             quoted(&parent.name),
             list(parent, &self.referenced)
         );
+
         if self.match_full {
             text.push_str(" MATCH FULL");
         }
@@ -190,6 +191,7 @@ impl ForeignKeyRecord {
         if self.columns.is_empty() || self.columns.len() != self.referenced.len() || unknown {
             return Err(corrupt());
         }
+
         let action = |number: u32| Action::ALL.get(number as usize).copied().ok_or_else(corrupt);
         Ok(ForeignKeyDescriptor {
             id: self.id,

@@ -25,6 +25,7 @@ pub(crate) fn merge(
     if [ours, theirs].into_iter().any(|side| without_merged_parts(side) != rest) {
         return None;
     }
+
     let annotations = sides.map(|side| {
         let mut side = side.clone();
         side.annotate(AnnotationKind::IndexLinks, WHOLE, None);
@@ -41,13 +42,13 @@ pub(crate) fn merge(
         },
         ..rest
     };
+
     let links = sides.map(TableDescriptor::stored_index_links);
     if links.iter().any(Option::is_some) {
-        merged.store_index_links(&merge_lists(
-            links.each_ref().map(|link_list| link_list.as_deref().unwrap_or(&[])),
-            |link| link.own,
-        )?);
+        let lists = links.each_ref().map(|link_list| link_list.as_deref().unwrap_or(&[]));
+        merged.store_index_links(&merge_lists(lists, |link| link.own)?);
     }
+
     let mut names = BTreeSet::new();
     let has_distinct_names = merged.relation_names().all(|name| names.insert(name.clone()));
     has_distinct_names.then_some(merged)

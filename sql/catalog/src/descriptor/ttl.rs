@@ -42,6 +42,7 @@ impl TableDescriptor {
         if pauses.is_empty() && self.ttl_expression().is_none() {
             return None;
         }
+
         parameters.push(format!("{PAUSE}=true"));
         let mut table = self.clone();
         table.annotate_list(AnnotationKind::Parameters, WHOLE, &parameters);

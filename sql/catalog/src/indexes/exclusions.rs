@@ -21,6 +21,7 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
     if exclusion.key.is_some() {
         return Some(text(temporal_key_definition(table, index) + exclusion.deferral.words()));
     }
+
     // The operators of an extension's type are in the schema of that type.
     let operator = |(key, name): (&IndexExpression, &String)| {
         let base = Some(key.column_type.pg_type.below_domains().oid())
@@ -33,6 +34,7 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
         }
     };
     let operators = Vec::from_iter(index.keys.iter().zip(&exclusion.operators).map(operator));
+
     let shown = ShownIndex::new(snapshot, table, index, pretty).ok()?;
     let keys = Vec::from_iter(
         shown.keys.iter().zip(operators).map(|(key, name)| format!("{}{} WITH {name}", key.value, key.clauses)),

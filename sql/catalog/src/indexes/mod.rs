@@ -86,6 +86,7 @@ impl Index<'_> {
             key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), type_oid, key.class.as_ref()).ok());
         let is_method = |names: &[&str]| names.contains(&self.method_name());
         let is_ordered = is_method(&["btree"]);
+
         Some(match property.to_ascii_lowercase().as_str() {
             "asc" => !key?.descending && is_ordered,
             "desc" => key?.descending && is_ordered,
@@ -156,6 +157,7 @@ fn from_column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) ->
         column(table, key.at, Some(KeyClauses { class, descending: key.descending, nulls_first: key.nulls_first }))
     });
     let columns = keys.chain(index.included.iter().map(|at| column(table, *at, None))).collect();
+
     Index {
         primary: index.primary,
         unique: index.unique,
@@ -178,18 +180,20 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
             key: Some(clauses),
         }
     };
+
     let clauses = index.clauses();
     let included = clauses.included.iter().filter_map(|name| Some(column(table, table.position(name)?, None)));
     let mut columns = Vec::<Column>::new();
     for mut column in index.keys.iter().zip(clauses.keys).map(key).chain(included) {
-        let wanted = column.name.clone();
+        let base_name = column.name.clone();
         let mut count = 0;
         while column.number == 0 && columns.iter().any(|earlier| earlier.name == column.name) {
             count += 1;
-            column.name = format!("{wanted}{count}");
+            column.name = format!("{base_name}{count}");
         }
         columns.push(column);
     }
+
     Index {
         method: oids::access_method(index.method()),
         primary: index.temporal_key() == Some(analyzer::ddl::TemporalKey::Primary),

@@ -65,6 +65,7 @@ impl ShownIndex {
             let tree = snapshot.analyze_stored(table, (TextKind::Expression, text))?.pop();
             tree.ok_or_else(|| SqlError::internal("a key of an index has no expression"))
         };
+
         let create = CreateIndex::parse(&index.definition)?;
         let key = |(stored, clauses): (&crate::descriptor::IndexExpression, &IndexKey)| {
             ShownKey::new(snapshot, &deparser, rows, &analyze(&stored.expr)?, clauses)
@@ -73,6 +74,7 @@ impl ShownIndex {
         let included = if included.is_empty() { included } else { format!(" INCLUDE ({included})") };
         let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
         let predicate = |text: &String| SqlResult::Ok(deparser.expression(&analyze(text)?, rows)?);
+
         Ok(ShownIndex {
             keys: index.keys.iter().zip(&create.keys).map(key).collect::<SqlResult<_>>()?,
             options: format!("{included}{nulls}{}", format_parameters(" WITH", &create.parameters)),
@@ -94,17 +96,21 @@ impl ShownKey {
         while let ExprKind::Collate(operand, _) = &inner.kind {
             inner = operand;
         }
+
         let mut clauses = String::new();
         if key.collation != inner.collation {
             clauses = format!(" COLLATE {}", deparser.collation_name(key.collation)?);
         }
         if let Some(class) = &written.class {
-            let is_visible =
-                class.schema.as_ref().is_none_or(|own| snapshot.searched().schemas().any(|schema| schema == own));
+            let is_visible = class
+                .schema
+                .as_ref()
+                .is_none_or(|class_schema| snapshot.searched().schemas().any(|schema| schema == class_schema));
             let name = if is_visible { quoted(&class.name) } else { class.to_string() };
             clauses += &format!(" {name}{}", format_parameters("", &written.class_parameters));
         }
         clauses += order_words(written.descending, written.nulls_first);
+
         let text = deparser.expression(inner, rows)?;
         let (value, expression) = match inner.as_var() {
             Some(column) if column.attnum > 0 => (text, None),

@@ -14,15 +14,19 @@ use crate::CatalogSnapshot;
 fn analyze_checks(catalog: &Arc<dyn Catalog>, domain: u32) -> pg::Result<Arc<[DomainCheck]>> {
     let row = catalog.type_of(domain);
     let Some(domain) = row.as_ref().and_then(|row| row.domain()) else { return Ok(Arc::new([])) };
+
     let session = SessionSnapshot::without_path();
     let mut checks = catalog.domain_checks(domain.base)?.to_vec();
-    let mut own = Vec::from_iter(domain.constraints.iter().filter_map(|own| Some((&own.name, own.check.as_ref()?))));
-    own.sort_by_key(|(name, _)| *name);
+    let mut constraints = Vec::from_iter(
+        domain.constraints.iter().filter_map(|constraint| Some((&constraint.name, constraint.check.as_ref()?))),
+    );
+    constraints.sort_by_key(|(name, _)| *name);
+
     // As in PostgreSQL, VALUE has the collation of the base type, whatever the domain's COLLATE clause says.
     let ty = domain.base;
     let typmod = domain.typmod;
     let collation = catalog.type_of(domain.base).map_or(0, |base| base.collation);
-    for (name, check) in own {
+    for (name, check) in constraints {
         let mut analyzer = Analyzer::new(catalog, &session);
         let scope = ExpressionScope::Domain { ty, typmod, collation };
         let condition =
@@ -37,15 +41,19 @@ impl Analysis for CatalogSnapshot {
         let Some(slot) = pg::oids::object_of(domain).and_then(|id| self.definitions.slot(id).ok()) else {
             return Ok(Arc::new([]));
         };
-        pg::oids::object_of(domain).map_or(Ok(()), |id| self.check_readable(id))?;
+        if let Some(id) = pg::oids::object_of(domain) {
+            self.check_readable(id)?;
+        }
         // The slot belongs to the domain, and not to its array type.
         if self.type_of(domain).is_none_or(|row| row.domain().is_none()) {
             return Ok(Arc::new([]));
         }
+
         let generation = self.type_generation();
         if let Some((_, checks)) = slot.checks.lock().as_ref().filter(|(valid_for, _)| *valid_for == generation) {
             return Ok(Arc::clone(checks));
         }
+
         let checks = self.with_shared(|catalog| analyze_checks(catalog, domain))?;
         *slot.checks.lock() = Some((generation, Arc::clone(&checks)));
         Ok(checks)

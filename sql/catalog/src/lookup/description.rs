@@ -27,8 +27,8 @@ impl CatalogSnapshot {
     /// Returns a name with its schema, unless that is on the search path.
     fn shown_name(&self, namespace: u32, name: &str) -> Option<String> {
         let schema = Catalog::schema(self, namespace)?;
-        let is_visible =
-            namespace == oids::PG_CATALOG_NAMESPACE || self.searched().schemas().any(|own| own == schema.name);
+        let is_visible = namespace == oids::PG_CATALOG_NAMESPACE
+            || self.searched().schemas().any(|name_on_path| name_on_path == schema.name);
         Some(if is_visible { quoted(name) } else { format!("{}.{}", quoted(&schema.name), quoted(name)) })
     }
 
@@ -45,6 +45,7 @@ impl CatalogSnapshot {
         let for_method = |text: Option<String>, method| {
             Some(format!("{} for access method {}", text?, builtin::access_method(method)?))
         };
+
         match address.class {
             PG_CLASS => self.described_relation(address),
             PG_TYPE => named("type", oid::REGTYPE),
@@ -79,7 +80,7 @@ impl CatalogSnapshot {
             PG_CONSTRAINT => {
                 let definition = self.definition(oid)?;
                 let mut constraints =
-                    definition.all::<Type>().filter_map(|row| row.domain()).flat_map(|own| &own.constraints);
+                    definition.all::<Type>().filter_map(|row| row.domain()).flat_map(|domain| &domain.constraints);
                 constraints
                     .find(|constraint| constraint.oid == oid)
                     .map(|constraint| format!("constraint {}", constraint.name))
@@ -96,6 +97,7 @@ impl CatalogSnapshot {
             RelationKind::Index => "index",
             _ => "table",
         };
+
         let whole = format!("{noun} {}", self.shown_as(oid::REGCLASS, address.oid)?);
         if address.column == 0 {
             return Some(whole);
@@ -122,6 +124,7 @@ impl CatalogSnapshot {
                 .or_else(|| catalog.user_row::<FamilyFunction>(address.oid).map(|row| *row))?;
             ("function", row.number, [row.left, row.right], row.family, self.shown_as(oid::REGPROCEDURE, row.function)?)
         };
+
         let [left, right] = types.map(|ty| self.shown_type(ty));
         let family = self.described_row(Address::new(PG_OPFAMILY, family))?;
         Some(format!("{noun} {number} ({left}, {right}) of {family}: {member}"))

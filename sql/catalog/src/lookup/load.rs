@@ -54,6 +54,7 @@ impl CatalogSnapshot {
         if let Some(definition) = slot.definition.get() {
             return Ok(Arc::clone(definition));
         }
+
         let definition = match (self.by_id(id), self.sequence(id), self.object(id)) {
             (Some(table), ..) => relation::of_table(self, table),
             (_, Some(sequence), _) => relation::of_sequence(self, sequence),
@@ -63,8 +64,9 @@ impl CatalogSnapshot {
             }
             _ => return Err(SqlError::internal(format!("the definition of object {id} refers to itself"))),
         };
+
         // While a schema is being renamed, its members may still have its former name, and so no valid schema oid.
-        if definition.first::<Relation>().is_some_and(|own| Catalog::schema(self, own.namespace).is_none()) {
+        if definition.first::<Relation>().is_some_and(|relation| Catalog::schema(self, relation.namespace).is_none()) {
             return Ok(Arc::new(definition));
         }
         Ok(Arc::clone(slot.definition.get_or_init(|| Arc::new(definition))))
@@ -72,16 +74,20 @@ impl CatalogSnapshot {
 
     /// Like [`Self::definition_of`], for a look-up, to which an object that cannot be loaded does not exist.
     pub(super) fn visible_definition(&self, id: u32) -> Option<Arc<Definition>> {
-        let cached = self.definitions.slot(id).ok()?.definition.get().cloned();
-        cached.or_else(|| {
-            if is_loading(id) {
-                self.view_outline(id)
-            } else {
-                self.definition_of(id)
-                    .inspect_err(|error| tracing::warn!(id, %error, "a definition cannot be read"))
-                    .ok()
+        if let Some(definition) = self.definitions.slot(id).ok()?.definition.get() {
+            return Some(Arc::clone(definition));
+        }
+        if is_loading(id) {
+            return self.view_outline(id);
+        }
+
+        match self.definition_of(id) {
+            Ok(definition) => Some(definition),
+            Err(error) => {
+                tracing::warn!(id, %error, "a definition cannot be read");
+                None
             }
-        })
+        }
     }
 
     /// Fails if the definition of an object cannot be loaded. One that is being loaded passes.
@@ -105,8 +111,9 @@ impl CatalogSnapshot {
         let is_found_in_bulk =
             |kind: ObjectKind| matches!(kind, ObjectKind::Operator | ObjectKind::Cast) || kind.is_class_or_family();
         LOADING.with_borrow(|loading| {
-            loading.last().is_some_and(|own| id > own.id && is_found_in_bulk(own.kind) && !own.objects.contains(&id))
-                && self.object(id).is_some_and(|object| is_found_in_bulk(object.kind))
+            loading.last().is_some_and(|current| {
+                id > current.id && is_found_in_bulk(current.kind) && !current.objects.contains(&id)
+            }) && self.object(id).is_some_and(|object| is_found_in_bulk(object.kind))
         })
     }
 
@@ -115,6 +122,7 @@ impl CatalogSnapshot {
         if matches!(object.kind, Database | Extension | Note) || !object.kind.has_sql_definition() || object.is_gone() {
             return Ok(Definition::new(object.id));
         }
+
         let _guard = LoadingGuard::new(object);
         let stored = StoredObject {
             id: object.id,
@@ -140,6 +148,7 @@ impl CatalogSnapshot {
             let needed = object.objects.iter().filter(|_| object.kind == ObjectKind::View).filter(|id| is_missing(id));
             Vec::from_iter(needed.filter_map(|id| self.object(*id)).filter(|view| view.kind == ObjectKind::View))
         };
+
         let mut seen = BTreeSet::from([object.id]);
         let mut pending = Vec::from_iter(below(object).into_iter().map(|view| (view, false)));
         while let Some((view, is_ready)) = pending.pop() {
@@ -166,6 +175,7 @@ impl CatalogSnapshot {
                 query.ok()?.targets.iter().filter(|target| !target.junk).map(|target| origin(target.origin?)).collect(),
             )
         };
+
         Ok(Arc::clone(slot.origins.get_or_init(|| self.with_shared(analyze).unwrap_or_default())))
     }
 
@@ -175,6 +185,7 @@ impl CatalogSnapshot {
         if let Some(rows) = slot.dependencies.get() {
             return Ok(Arc::clone(rows));
         }
+
         let definition = self.definition_of(id)?;
         let mut rows = self.with_shared(|catalog| define::dependencies(catalog, &definition))?;
         // The analyser counts the visible columns, but `attnum` also counts the dropped ones.
@@ -187,6 +198,7 @@ impl CatalogSnapshot {
                 referenced.column = relation.column(referenced.column as i16).map_or(0, |column| column.number as u32);
             }
         }
+
         Ok(Arc::clone(slot.dependencies.get_or_init(|| rows.into())))
     }
 }

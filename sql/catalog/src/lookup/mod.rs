@@ -86,18 +86,27 @@ impl CatalogSnapshot {
     pub fn with_trigger_copies(&self, trigger: &Trigger) -> Vec<(Trigger, u32)> {
         let table = id_of(trigger.relation).filter(|_| trigger.has(Trigger::ROW));
         let tables = table.map(|id| self.with_partitions(id)).unwrap_or_default();
-        let own = || self.distant_triggers().find(|(id, _)| object_of(trigger.oid) == Some(*id));
-        let distant = (tables.len() > NEAR_TRIGGERS).then(own).flatten().map_or(0, |(_, range)| range.start);
+
+        let distant = if tables.len() > NEAR_TRIGGERS {
+            self.distant_triggers()
+                .find(|(id, _)| object_of(trigger.oid) == Some(*id))
+                .map_or(0, |(_, range)| range.start)
+        } else {
+            0
+        };
         let oid_at = |at: usize| match at.checked_sub(NEAR_TRIGGERS) {
             None => trigger.oid + 2 * at as u32,
             Some(at) => distant + 2 * at as u32,
         };
+
         let positions = BTreeMap::from_iter(tables.iter().enumerate().map(|(at, table)| (table.id, at)));
         let copies = tables.iter().enumerate().skip(1).map(|(at, partition)| {
             let parent = partition.family.parents.iter().find_map(|id| positions.get(id).copied());
             let mut copy = Trigger { oid: oid_at(at), relation: oids::of(partition.id), ..trigger.clone() };
             copy.enabled = trigger.enabled_in_partitions;
-            copy.constraint.iter_mut().for_each(|constraint| constraint.oid = oid_at(at) + 1);
+            if let Some(constraint) = &mut copy.constraint {
+                constraint.oid = oid_at(at) + 1;
+            }
             (copy, oid_at(parent.unwrap_or(0)))
         });
         std::iter::once((trigger.clone(), 0)).chain(copies).collect()
@@ -123,13 +132,13 @@ impl CatalogSnapshot {
 
     /// Returns the name of a schema that may have members.
     fn schema_name(&self, oid: u32) -> Option<&str> {
-        let own = &*self.searched().temporary;
+        let own_temporary = &*self.searched().temporary;
         match oids::namespace_name(oid) {
             Some(name) => Some(name),
             None if let Some(id) = object_of(oid) => {
                 self.object(id).filter(|object| object.kind == ObjectKind::Schema).map(|schema| schema.name.as_str())
             }
-            None if !own.is_empty() && oids::temporary(own) == oid => Some(own),
+            None if !own_temporary.is_empty() && oids::temporary(own_temporary) == oid => Some(own_temporary),
             None => {
                 let id = self.directory.ids_for_key(DirectoryKey::Temporary(oid)).next()?;
                 let of_table = self.by_id(id).map(|table| &table.schema);
@@ -151,6 +160,7 @@ impl CatalogSnapshot {
         if let Some(table) = name.strip_prefix("pg_toast_").filter(|_| self.is_toast_schema(namespace)) {
             return Vec::from_iter(table.trim_end_matches("_index").parse().ok().and_then(id_of));
         }
+
         let schema = if class == PG_NAMESPACE { Some(name) } else { self.schema_name(namespace) };
         let Some(schema) = schema else { return Vec::new() };
         let has_class = |id: &u32| match self.object(*id) {
@@ -158,6 +168,7 @@ impl CatalogSnapshot {
             Some(object) => kinds_with(class).contains(&object.kind) && !object.is_gone(),
             None => matches!(class, PG_CLASS | PG_TYPE),
         };
+
         let mut ids = Vec::from_iter(self.ids_named(schema, name).filter(has_class));
         ids.extend(self.extension_dictionaries(class));
         if matches!(class, PG_OPERATOR | PG_OPCLASS | PG_OPFAMILY) {
@@ -182,6 +193,7 @@ impl CatalogSnapshot {
             let is_type = |id: &u32| self.object(*id).is_some_and(|object| object.kind == ObjectKind::Type);
             Vec::from_iter(types.iter().filter_map(|oid| definer_of_type(*oid)).filter(is_type))
         };
+
         let mut ids = match key {
             Key::Name(class, namespace, name) => self.ids_for_name(class, namespace, name),
             Key::Relation(class, oid) => {
@@ -199,6 +211,7 @@ impl CatalogSnapshot {
             }
             Key::All(class) => self.objects_with(class).collect(),
         };
+
         ids.sort_unstable();
         ids.dedup();
         ids
@@ -260,6 +273,7 @@ impl Catalog for CatalogSnapshot {
         if let Some(schema) = builtin::schema(oid) {
             return (oid != oids::PUBLIC_NAMESPACE || self.has_schema(PUBLIC_SCHEMA)).then_some(schema);
         }
+
         let name = match aliases::object_of(oid) {
             Some(id) => aliases::schema_name(id),
             None if object_of(oid).is_some() => return self.definition(oid)?.get(oid).cloned(),
@@ -291,6 +305,7 @@ impl Catalog for CatalogSnapshot {
     fn operator(&self, oid: u32) -> Option<Arc<Operator>> {
         let Some(id) = object_of(oid) else { return builtin::operator(oid) };
         let mut operator: Arc<Operator> = self.definition(oid)?.get(oid).cloned()?;
+
         let partners = self.users_of(id).filter(|user| user.kind == ObjectKind::Operator).map(|user| user.id);
         for partner in
             partners.filter(|id| !self.is_later_than_loading(*id)).filter_map(|id| self.visible_definition(id))
@@ -336,6 +351,7 @@ mod tests {
             views.clone().filter_map(|view| Some((view, catalog.relation(view.oid)?.view.clone()?.query))),
         );
         assert_eq!(views.count() - queries.len(), WITHOUT_QUERY);
+
         for (view, sql) in queries {
             let query =
                 analyzer::Analyzer::new(&catalog, &session).stored(&sql, |analyzer| analyzer.statement(sql.node()?));

@@ -90,6 +90,7 @@ pub(super) fn of_table(catalog: &CatalogSnapshot, table: &TableDescriptor) -> De
         of_type: family.of_type().unwrap_or(0),
         ..new_relation(catalog, oids::of(table.id), (&table.schema, &table.name), kind)
     };
+
     let mut definition = with_row_type(table.id, relation);
     for (oid, name) in oids::indexes(table) {
         definition.push(new_relation(catalog, oid, (&table.schema, name), index_kind));
@@ -121,12 +122,14 @@ fn convert_index(catalog: &CatalogSnapshot, table: &TableDescriptor, index: &ind
     let id = pg::oids::id_of(index.oid).unwrap_or(PRIMARY_INDEX);
     let is_exclusion = index.on_expressions.is_some_and(|index| index.exclusion.is_some());
     let is_constraint =
-        id == PRIMARY_INDEX || is_exclusion || table.indexes.iter().any(|own| own.id == id && own.constraint);
+        id == PRIMARY_INDEX || is_exclusion || table.indexes.iter().any(|stored| stored.id == id && stored.constraint);
+
     let key = |(at, column): (usize, &indexes::Column)| {
         let explicit_class = column.key.as_ref()?.class.as_ref();
         let class = explicit_class.and_then(|class| {
-            let found = catalog.class_of_stored_key(index.method_name(), column.column_type.pg_type.oid(), Some(class));
-            catalog.oid_of_class(found.ok()?.class)
+            let key_class =
+                catalog.class_of_stored_key(index.method_name(), column.column_type.pg_type.oid(), Some(class));
+            catalog.oid_of_class(key_class.ok()?.class)
         });
         let key = match index.on_expressions.and_then(|index| index.keys.get(at)) {
             Some(key) if table.key_column(key).is_none() => expression_key(catalog, table, &key.expr),
@@ -134,6 +137,7 @@ fn convert_index(catalog: &CatalogSnapshot, table: &TableDescriptor, index: &ind
         };
         Some(IndexKey { class: class.unwrap_or(0), ..key })
     };
+
     Index {
         oid: index.oid,
         name: index.name.to_owned(),
@@ -159,6 +163,7 @@ fn expression_key(catalog: &CatalogSnapshot, table: &TableDescriptor, text: &str
     fn words(list: &[Option<Node>]) -> Vec<&str> {
         list.iter().filter_map(|word| if let Some(Node::String(word)) = word { Some(&**word) } else { None }).collect()
     }
+
     let stored = StoredSql::expression(text);
     let collated = |node: &Node| {
         let Node::CollateClause(clause) = node else { return None };
@@ -167,11 +172,13 @@ fn expression_key(catalog: &CatalogSnapshot, table: &TableDescriptor, text: &str
             [name] => (PG_CATALOG, name),
             [] => return None,
         };
+
         let key = IndexKey { collation: catalog.collation_named(namespace, name)?.oid, ..IndexKey::default() };
         Some(match clause.arg.as_ref()? {
             Node::ColumnRef(column) => IndexKey { column: position(table, words(&column.fields).last()?), ..key },
             inner => IndexKey { expression: Some(StoredSql::parsed(inner.clone(), text, &[])), ..key },
         })
     };
+
     stored.node().ok().and_then(collated).unwrap_or(IndexKey { expression: Some(stored), ..IndexKey::default() })
 }

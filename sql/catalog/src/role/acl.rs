@@ -97,11 +97,15 @@ impl AclItem {
             name if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => name,
             name => format!("\"{}\"", name.replace('"', "\"\"")),
         };
-        let held_letters = LETTERS.chars().enumerate().filter(|(at, _)| self.privileges >> at & 1 == 1);
-        let letters: String = held_letters
-            .flat_map(|(at, letter)| [Some(letter), (self.options >> at & 1 == 1).then_some('*')])
-            .flatten()
-            .collect();
+
+        let mut letters = String::new();
+        for (at, letter) in LETTERS.chars().enumerate().filter(|(at, _)| self.privileges >> at & 1 == 1) {
+            letters.push(letter);
+            if self.options >> at & 1 == 1 {
+                letters.push('*');
+            }
+        }
+
         let grantee = if self.grantee == PUBLIC { String::new() } else { role(self.grantee) };
         format!("{grantee}={letters}/{}", role(self.grantor))
     }
@@ -178,6 +182,7 @@ impl Acl {
         if new.options != 0 && new.grantee == PUBLIC {
             return invalid("grant options can only be granted to roles");
         }
+
         if new.options != 0 && new.grantor != grantors.owner {
             let mut without = self.clone();
             for item in self.items.iter().filter(|item| item.grantee == new.grantee) {
@@ -187,6 +192,7 @@ impl Acl {
                 return invalid("grant options cannot be granted back to your own grantor");
             }
         }
+
         self.add(new);
         Ok(())
     }
@@ -202,6 +208,7 @@ impl Acl {
             item.privileges &= !revoked.privileges;
             item.options &= !lost;
             self.items.retain(|item| item.privileges != 0);
+
             let lost = lost & !self.held(&(grantors.inherited)(revoked.grantee), grantors.owner).options;
             let dependent =
                 self.items.iter().filter(|item| item.grantor == revoked.grantee && item.privileges & lost != 0);

@@ -34,14 +34,15 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
             (grant.namespace.clone(), grant.role)
         })?,
     };
+
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
     // A grant must not survive the concurrent revocation of its grantor's ADMIN option.
     let has_lost_grantor = merged.memberships.iter().any(|grant| {
         let is_admin = |roles: &Roles| roles.is_direct_admin(grant.grantor, grant.role);
         !base.memberships.contains(grant) && is_admin(base) && !is_admin(&merged)
     });
-    (is_consistent(&merged) && !has_lost_grantor && (admits_superuser(&merged) || !admits_superuser(theirs)))
-        .then_some(merged)
+    let locks_out = !admits_superuser(&merged) && admits_superuser(theirs);
+    (is_consistent(&merged) && !has_lost_grantor && !locks_out).then_some(merged)
 }
 
 /// Returns true if role names are unique, all entries refer to roles that exist, and memberships have no cycle.

@@ -77,6 +77,7 @@ impl DirectoryKey {
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
         let types =
             table.columns.iter().filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid()));
+
         (names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys))
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
             .chain(types.map(DirectoryKey::ColumnOf))
@@ -89,6 +90,7 @@ impl DirectoryKey {
         let is_extension_type = object.kind == ObjectKind::Type && object.extension.is_some();
         let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
         let is_attached = !matches!(object.kind, ObjectKind::View | ObjectKind::Function);
+
         (others.clone().chain([&object.name]).map(|name| Self::name(name)))
             .chain(others.map(|name| Self::qualified(None, name)))
             .chain(parts.clone().map(|id| DirectoryKey::MadeOf(*id)))

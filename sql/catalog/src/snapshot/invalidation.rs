@@ -34,6 +34,7 @@ impl CatalogSnapshot {
         {
             return true;
         }
+
         !self.searched().has_same_path(earlier.searched())
             || [ObjectKind::Schema, ObjectKind::Operator].into_iter().any(differ)
             || used.iter().any(|oid| self.has_changed(earlier, *oid))

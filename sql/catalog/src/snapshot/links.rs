@@ -36,17 +36,17 @@ impl CatalogSnapshot {
         self.is_detach_pending(partition) && !self.searched().snapshot_partitions.contains(&partition)
     }
     fn descendants_where(&self, table: u32, is_wanted: impl Fn(&Table) -> bool) -> Vec<&Table> {
-        let mut found: Vec<&Table> = self.by_id(table).into_iter().collect();
+        let mut descendants: Vec<&Table> = self.by_id(table).into_iter().collect();
         let mut at = 0;
-        while let Some(table) = found.get(at).copied() {
+        while let Some(table) = descendants.get(at).copied() {
             at += 1;
             for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
-                if is_wanted(child) && !found.iter().any(|candidate| candidate.id == child.id) {
-                    found.push(child);
+                if is_wanted(child) && !descendants.iter().any(|candidate| candidate.id == child.id) {
+                    descendants.push(child);
                 }
             }
         }
-        found
+        descendants
     }
     /// Returns true for a temporary table of another session. Statements on its parents skip its rows.
     pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
@@ -76,6 +76,7 @@ impl CatalogSnapshot {
                     reached.push(parent);
                 }
             }
+
             for child in &table.family.referrers {
                 if !written.contains(child) {
                     written.push(*child);
@@ -85,6 +86,7 @@ impl CatalogSnapshot {
                 }
             }
         }
+
         let mode = |id: u32| if written.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
         reached.into_iter().map(|id| (id, mode(id))).collect()
     }
@@ -155,6 +157,7 @@ impl CatalogSnapshot {
         let Some(parent) = self.by_id(key.parent).filter(|parent| parent.id != holder.id) else {
             return Ok(key.clone());
         };
+
         let referenced =
             Vec::from_iter(key.referenced.iter().filter_map(|at| holder.position(&parent.columns[*at].name)));
         let index = if key.period {

@@ -304,6 +304,7 @@ impl CatalogSnapshot {
         let denied = |schema: &str| {
             SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"))
         };
+
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.name_context.temporary.to_string()),
             None if self.name_context.begins_with_temporary => Ok(self.name_context.temporary.to_string()),
@@ -447,9 +448,10 @@ impl CatalogSnapshot {
                 .filter_map(|id| self.sequence(id))
                 .find(|candidate| candidate.schema == inside && candidate.name == name)
         };
-        if let Some(found) = self.schema_of_relation(schema, name).and_then(inside) {
-            return Ok(found);
+        if let Some(sequence) = self.schema_of_relation(schema, name).and_then(inside) {
+            return Ok(sequence);
         }
+
         let is_taken = |schema: &str| self.has_relation(schema, name);
         if schema.map_or_else(|| self.name_context.schemas().any(is_taken), is_taken) {
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
@@ -490,9 +492,13 @@ impl CatalogSnapshot {
             // The operators of an object get other oids when one of them is dropped, so their users are loaded again.
             if old.kind == ObjectKind::Operator {
                 let users = self.users_of(old.id).chain(self.of_kind(ObjectKind::Operator));
-                Vec::from_iter(users.map(|user| user.id)).into_iter().for_each(|id| self.definitions.replace(id, true));
+                let ids = Vec::from_iter(users.map(|user| user.id));
+                for id in ids {
+                    self.definitions.replace(id, true);
+                }
             }
         }
+
         self.add_to_directory(object.id, DirectoryKey::of_object(&object));
         self.definitions.replace(object.id, self.affects_types(&object));
         self.refresh_tables_calling(&object);
@@ -540,15 +546,18 @@ impl CatalogSnapshot {
         if !is_callable(changed) {
             return;
         }
-        let speaking = |table: &&Table| {
+
+        let may_call_changed = |table: &&Table| {
             let called = table.family.callable.objects();
             let mut bodies = called.iter().flat_map(|function| &function.statements).map(String::as_str);
             called.iter().any(|function| function.id == changed.id || function.objects.contains(&changed.id))
                 || bodies.any(|text| may_call(text, changed))
         };
         let callers = self.directory.ids_for_key(DirectoryKey::Callers).filter_map(|id| self.by_id(id));
-        let speaking: Vec<Table> = callers.filter(speaking).cloned().collect();
-        speaking.into_iter().for_each(|table| self.put(table));
+        let callers: Vec<Table> = callers.filter(may_call_changed).cloned().collect();
+        for table in callers {
+            self.put(table);
+        }
     }
     /// Returns true if a name may not mean the built-in: a schema on the search path defines a function named in
     /// `functions`, or an operator named in `operators`. A better match of the argument types wins from any schema. An
@@ -638,6 +647,7 @@ impl CatalogSnapshot {
             if !seen.insert(id) {
                 continue;
             }
+
             // The executor reports a missing replica identity.
             let is_refused = |table: &Table| {
                 [Operation::Update, Operation::Delete]
@@ -647,6 +657,7 @@ impl CatalogSnapshot {
             if self.computes_rows(id) || self.by_id(id).is_some_and(is_refused) {
                 return true;
             }
+
             let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
             let keys = self.by_id(id).into_iter().flat_map(|table| self.keys_on(table));
             for (child, key) in keys.filter(|(_, key)| is_action(key.on_update) || is_action(key.on_delete)) {
@@ -698,6 +709,7 @@ impl CatalogSnapshot {
                 || self.partition_constraints_named(name).iter().any(|constraint| constraint.child.schema == schema)
         };
         let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken_names.contains(name);
+
         let name = |number: usize| {
             let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
             analyzer::ddl::make_object_name(parts, &suffix)
@@ -735,6 +747,7 @@ impl CatalogSnapshot {
             if older.timeline.known_from == Timestamp::ZERO { ts } else { older.timeline.known_from };
         self.timeline.made_by = older.timeline.made_by.clone();
         self.timeline.histories = older.timeline.histories.clone();
+
         let mut changed = Vec::new();
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
@@ -760,6 +773,7 @@ impl CatalogSnapshot {
                 }
                 _ => continue,
             };
+
             if change == Change::Rows || is_indexed {
                 let mut history =
                     TableHistory { changed_at: ts, ..self.timeline.histories.get(&id).cloned().unwrap_or_default() };
@@ -839,6 +853,7 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
+
         // Look for a readable index that the old descriptor lacks entirely. Indexes that are still being built or
         // dropped are ignored, because the DDL on them waits for older transactions to end.
         let indexes_kept = new
@@ -902,11 +917,14 @@ mod tests {
             catalog.record_changes_since(older, vec![1, 2, 3], Timestamp(at));
             catalog
         };
+
         let first = follow(1, &CatalogSnapshot::default(), vec![table(1, 1), table(2, 1)], 100);
         let second = follow(2, &first, vec![table(1, 2), table(2, 1), table(3, 1)], 200);
         let third = follow(3, &second, vec![table(1, 2), table(2, 1), table(3, 1)], 300);
+
         let since = |table: u32| (0..400).find(|ts| third.same_since(&[(table, Mode::AccessShare)], Timestamp(*ts)));
         assert_eq!([1, 2, 3].map(since), [Some(200), Some(100), Some(200)]);
+
         let empty = follow(4, &third, Vec::new(), 400);
         assert_eq!(
             empty.timeline.histories.keys().chain(empty.timeline.made_by.keys()).count(),

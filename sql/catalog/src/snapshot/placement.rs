@@ -36,6 +36,7 @@ pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResul
         *selector = value.parse().map_err(|_| invalid("Valid values are lists of labels, such as zone=a,zone=b."))?;
         Ok(selector.to_string())
     };
+
     match name {
         "replicas" => {
             let replicas = value.trim().parse().ok().filter(|replicas| matches!(replicas, 3 | 5));
@@ -114,6 +115,7 @@ impl CatalogSnapshot {
                 ranges.entry(policy).or_default().extend(keys.as_ref().map(Into::into));
             }
         }
+
         let system = system_policy(&default, ranges.keys());
         let system_keys = KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE));
         let all = [(system, vec![(&system_keys).into()])].into_iter().chain(ranges);

@@ -16,9 +16,11 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
     let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));
     let names = names.chain(catalog.by_id(id).map(|table| &table.name));
     let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
+
     // An index does not name the default operator class of a key.
     let class = object.filter(|object| object.kind == ObjectKind::OperatorClass && object.extension.is_some());
     let method = class.map(|class| class.access_method());
+
     catalog.tables().filter(move |table| {
         let is_typed = table.columns.iter().any(|column| {
             let oid = column.column_type.pg_type.oid();

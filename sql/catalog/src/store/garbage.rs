@@ -123,16 +123,16 @@ pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
 
 /// Returns all garbage notes (reminders to delete data) that `txn` sees.
 pub async fn notes(txn: &Txn) -> SqlResult<Vec<GarbageRecord>> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for table in [GARBAGE, DROPPED_INDEXES] {
         let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {
-                found.push(decode(table, key.get(PREFIX_LEN..).unwrap_or_default(), &value)?);
+                records.push(decode(table, key.get(PREFIX_LEN..).unwrap_or_default(), &value)?);
             }
         }
     }
-    Ok(found)
+    Ok(records)
 }
 
 fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
@@ -189,9 +189,9 @@ async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
 /// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `dead_gateways` did not finish. If a
 /// table or index is in the catalog after all, its pending deletion is cancelled instead.
 pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlResult<()> {
-    let seen = client.begin().await?;
-    let catalog = load(&seen).await?;
-    for note in notes(&seen).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
+    let reader = client.begin().await?;
+    let catalog = load(&reader).await?;
+    for note in notes(&reader).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.record_key();
         // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.
@@ -202,12 +202,14 @@ pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlRes
             label: Bytes::from_static(b"garbage is collected"),
         };
         let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
+
         if exists && note.garbage.is_published(&catalog) {
             txn.delete(key)?;
             commit(&txn).await?;
         } else if exists {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
             let job = delete_keys(client, &[note.garbage]).await;
+            // The record goes last, so that a crash leaves the deletion for another node to finish.
             job.end(delete_records(&txn, &[note.garbage]).await)?;
         } else {
             txn.rollback();

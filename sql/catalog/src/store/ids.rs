@@ -42,6 +42,7 @@ impl IdAllocator {
                 }
                 count + (reserve.consecutive_used / AHEAD_DIVISOR).min(MAX_AHEAD)
             };
+
             let first = store::allocate_ids(client, refill_count).await?;
             let mut reserve = self.0.lock();
             if reserve.remaining.end != first || reserve.remaining.start <= highest {

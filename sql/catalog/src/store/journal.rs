@@ -80,9 +80,12 @@ pub fn catalog_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> SqlRe
             records.push((rank, stored.decode()?));
         }
     }
+
     records.sort_by_key(|(rank, _)| *rank);
     let mut catalog = CatalogSnapshot::default();
-    records.into_iter().for_each(|(_, record)| catalog.apply(record));
+    for (_, record) in records {
+        catalog.apply(record);
+    }
     Ok(catalog)
 }
 
@@ -115,10 +118,12 @@ pub(crate) fn write(txn: &Txn, version: u64, written: Vec<RecordWrite>) -> SqlRe
             None => txn.delete(key)?,
         }
     }
+
     let entry = Entry { version, writes: written };
     if entry.encoded_len() > MAX_ENTRY_BYTES {
         return Ok(version.into());
     }
+
     let entry = record::versioned(&entry);
     txn.put(entry_key(version), entry.clone())?;
     Ok(Version { number: version, entry })
@@ -141,9 +146,11 @@ impl Update {
         if known_version == 0 || version > known_version + SLOTS {
             return Self::read_full_catalog(txn, version).await;
         }
+
         if version > known_version + 1 {
             entries.extend(txn.get_many(&Vec::from_iter((known_version + 2..=version).map(entry_key))).await?);
         }
+
         let mut written = Vec::new();
         for (entry_version, bytes) in (known_version + 1..=version).zip(entries) {
             match bytes.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()? {
@@ -151,6 +158,7 @@ impl Update {
                 _ => return Self::read_full_catalog(txn, version).await,
             }
         }
+
         let records = written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
         Ok(Update { version: version.max(known_version), records, is_whole: false })
     }

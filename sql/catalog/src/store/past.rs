@@ -25,6 +25,7 @@ pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool
         *catalog = update.apply_to(catalog).of_database(id);
         return Ok(true);
     }
+
     let is_permanent = |record: &Record| {
         let schema = match record {
             Record::Table(table) => database::own(id, &table.schema),
@@ -36,6 +37,7 @@ pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool
         schema.is_some_and(|schema| !schema.starts_with(TEMPORARY))
     };
     let has_changed = update.records.iter().any(is_permanent);
+
     *catalog = catalog.update_database_catalog(catalog.clone(), &update.records);
     catalog.version = update.version;
     Ok(has_changed)

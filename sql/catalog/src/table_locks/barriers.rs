@@ -35,16 +35,17 @@ impl Barriers {
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
-        let known_holders = holders.iter().position(|candidate| candidate.session == holder.session);
-        let is_late = known_holders.is_some_and(|at| holders[at].turn > holder.turn);
+        let position = holders.iter().position(|candidate| candidate.session == holder.session);
+        let is_late = position.is_some_and(|at| holders[at].turn > holder.turn);
         if !is_late {
-            if let Some(at) = known_holders {
+            if let Some(at) = position {
                 holders.swap_remove(at);
             }
             if !holder.modes.is_empty() {
                 holders.push(holder);
             }
         }
+
         if holders.is_empty() {
             tables.remove(&table);
             self.last_polls.lock().remove(&table);
@@ -103,13 +104,16 @@ impl Barriers {
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
-        let mut looks = self.last_polls.lock();
-        let (last, count) = looks.entry(table).or_default();
-        (*count == 0 || now.since(*last) >= interval).then(|| {
-            *last = now;
-            *count = *count + 1;
-            *count
-        })
+
+        let mut polls = self.last_polls.lock();
+        let (last, count) = polls.entry(table).or_default();
+        if *count > 0 && now.since(*last) < interval {
+            return None;
+        }
+
+        *last = now;
+        *count += 1;
+        Some(*count)
     }
 
     /// Wakes the tasks that wait in `Barriers::unused`. Called when a transaction has ended or stopped using a table.
@@ -152,6 +156,7 @@ mod tests {
         barriers.set(100, holder(1, 5, &[Mode::Share]));
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
+
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
         // The ACCESS EXCLUSIVE request is waiting for this session's ACCESS SHARE lock. So the session may also take
         // ROW EXCLUSIVE; blocking it would deadlock.
@@ -165,10 +170,12 @@ mod tests {
         barriers.set(100, holder(1, 5, &[Mode::Share]));
         barriers.set(100, holder(1, 4, &[]));
         assert_eq!(barriers.on(100).len(), 1);
+
         let seen = barriers.on(100);
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
         barriers.lower(100, &seen);
         assert_eq!(barriers.on(100), vec![holder(1, 6, &[Mode::AccessExclusive])]);
+
         barriers.set(100, holder(1, 7, &[]));
         assert!(barriers.are_none());
     }

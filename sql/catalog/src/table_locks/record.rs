@@ -101,6 +101,7 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(HOLDER_LEN) {
         return None;
     }
+
     let mut holders = Vec::with_capacity(record.len() / HOLDER_LEN);
     while record.has_remaining() {
         holders.push(Holder {
@@ -126,6 +127,7 @@ mod tests {
         let holders = vec![holder(1, Mode::AccessExclusive), holder(2, Mode::Share)];
         assert_eq!(decode(encode(&holders)), Some(holders));
         assert!(decode(Bytes::new()).is_none() && decode(Bytes::from_static(b"\x01abc")).is_none());
+
         assert_eq!(table_of_queue(&queue_key(100)), Some(100));
         assert_eq!(table_of_queue(&holders_key(100)), None);
         assert_eq!(table_of_holders(&holders_key(100)), Some(100));

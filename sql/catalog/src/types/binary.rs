@@ -77,6 +77,7 @@ fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
     if bytes.len() < 8 || !bytes.len().is_multiple_of(2) {
         return Err(invalid());
     }
+
     let word = |at: usize| u16::from_be_bytes([bytes[at * 2], bytes[at * 2 + 1]]);
     let count = usize::from(word(0));
     let weight = word(1) as i16;
@@ -85,12 +86,14 @@ fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
     if bytes.len() != 8 + count * 2 {
         return Err(invalid());
     }
+
     if sign == NUMERIC_NAN {
         return Ok(Decimal::NAN);
     }
     if sign != 0 && sign != NUMERIC_NEGATIVE {
         return Err(SqlError::unsupported("infinity in a numeric in this place"));
     }
+
     // Convert through text, because `Decimal::parse` already has all the size checks.
     let mut out = String::from(if sign == NUMERIC_NEGATIVE { "-0" } else { "0" });
     for at in 0..count {
@@ -100,6 +103,7 @@ fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
         }
         out.push_str(&format!("{digit:04}"));
     }
+
     let exponent = (i32::from(weight) - count as i32 + 1) * 4;
     let value = Decimal::parse(&format!("{}e{exponent}", if count == 0 { "0" } else { &out }))?;
     value.rescale(u8::try_from(scale).map_err(|_| SqlError::out_of_range("numeric"))?)
@@ -137,17 +141,19 @@ pub fn send(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, o
 /// Appends a numeric in binary format, like PostgreSQL's `numeric_send`.
 fn send_numeric(value: &Decimal, out: &mut BytesMut) {
     if value.is_nan() {
-        [0, 0, NUMERIC_NAN, 0].into_iter().for_each(|word| out.put_u16(word));
+        for word in [0, 0, NUMERIC_NAN, 0] {
+            out.put_u16(word);
+        }
         return;
     }
+
     // Align the fraction to whole base-10,000 digits.
     let fraction_digits = usize::from(value.scale()).div_ceil(4);
     let padding = (fraction_digits * 4 - usize::from(value.scale())) as u32;
     let magnitude = value.mantissa().unsigned_abs();
     let power = 10u128.pow(u32::from(value.scale()));
-    let mut whole = magnitude / power;
-    let fraction = magnitude % power;
-    let mut fraction = fraction;
+
+    let mut fraction = magnitude % power;
     let mut digits: Vec<u16> = Vec::with_capacity(20);
     if fraction_digits > 0 {
         // The last base-10,000 digit holds only 4 − `padding` decimal digits of the fraction.
@@ -159,12 +165,15 @@ fn send_numeric(value: &Decimal, out: &mut BytesMut) {
             fraction /= NUMERIC_BASE as u128;
         }
     }
+
+    let mut whole = magnitude / power;
     let mut weight = -1;
     while whole > 0 {
         digits.push((whole % NUMERIC_BASE as u128) as u16);
         whole /= NUMERIC_BASE as u128;
         weight += 1;
     }
+
     digits.reverse();
     let leading = digits.iter().take_while(|d| **d == 0).count();
     digits.drain(..leading);
@@ -172,6 +181,7 @@ fn send_numeric(value: &Decimal, out: &mut BytesMut) {
     while digits.last() == Some(&0) {
         digits.pop();
     }
+
     out.put_u16(digits.len() as u16);
     out.put_i16(if digits.is_empty() { 0 } else { weight });
     out.put_u16(if value.mantissa() < 0 { NUMERIC_NEGATIVE } else { 0 });
@@ -210,6 +220,7 @@ mod tests {
             let Datum::Numeric(back) = round(&Datum::Numeric(value), PgType::Numeric) else { panic!("not numeric") };
             assert_eq!((back.mantissa(), back.scale()), (value.mantissa(), value.scale()), "{text}");
         }
+
         assert_eq!(round(&Datum::Date(-1), PgType::Date), Datum::Date(-1));
         assert_eq!(round(&Datum::Timestamp(i64::MAX), PgType::Timestamp), Datum::Timestamp(i64::MAX));
         assert_eq!(round(&Datum::TimestampTz(123_456), PgType::TimestampTz), Datum::TimestampTz(123_456));

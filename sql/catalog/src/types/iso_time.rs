@@ -43,6 +43,7 @@ fn take_date(rest: &mut &[u8]) -> Option<i64> {
         _ => 31,
     };
     let day = take_field(rest, b"-", last_day).filter(|day| year > 0 && month > 0 && *day > 0)?;
+
     // In a year that begins in March, the leap day comes last.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     Some(year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - EPOCH_DAYS)

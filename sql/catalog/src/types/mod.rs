@@ -388,6 +388,7 @@ impl ColumnType {
                 format!("length for type {name} must be at least 1"),
             ));
         }
+
         match u32::try_from(n).ok().filter(|n| *n <= MAX_CHARACTERS) {
             Some(n) => Ok(ColumnType { pg_type, type_mod: n as i32 + TYPE_MOD_HEADER }),
             None => Err(SqlError::new(
@@ -411,6 +412,7 @@ impl ColumnType {
                 format!("NUMERIC scale {scale} must be between -1000 and 1000"),
             ));
         }
+
         Ok(ColumnType {
             pg_type: PgType::Numeric,
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
@@ -447,11 +449,13 @@ impl ColumnType {
     /// Returns the precision and scale of a `numeric(precision, scale)` that `Decimal` can hold. `None` for any other
     /// type.
     pub fn precision_scale(&self) -> Option<(u8, u8)> {
-        let packed = (self.pg_type == PgType::Numeric && self.type_mod >= TYPE_MOD_HEADER).then(|| {
-            let packed = self.type_mod - TYPE_MOD_HEADER;
-            (packed >> 16, packed & 0x7ff)
-        });
-        let (precision, scale) = packed?;
+        if self.pg_type != PgType::Numeric || self.type_mod < TYPE_MOD_HEADER {
+            return None;
+        }
+
+        let packed = self.type_mod - TYPE_MOD_HEADER;
+        let precision = packed >> 16;
+        let scale = packed & 0x7ff;
         // FlareDB's `Decimal` supports neither a precision above `MAX_PRECISION` nor a negative scale.
         (precision <= i32::from(numeric::MAX_PRECISION) && scale <= precision).then_some((precision as u8, scale as u8))
     }
@@ -474,6 +478,7 @@ impl ColumnType {
         if self.type_mod != NO_TYPE_MOD && self.is_opaque() && !datum.is_null() {
             return opaque::fit(datum, *self);
         }
+
         match datum {
             // This numeric has too many digits for `Decimal`. Round it in binary form first, then convert it.
             Datum::Other(_) if self.precision_scale().is_some() => match opaque::fit(datum, *self)? {

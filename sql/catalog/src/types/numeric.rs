@@ -86,6 +86,7 @@ impl Decimal {
         if self.is_nan() {
             return Ok(Decimal::NAN);
         }
+
         let mantissa = match scale.cmp(&self.scale) {
             Ordering::Equal => Some(self.mantissa),
             Ordering::Greater => {
@@ -124,6 +125,7 @@ impl Decimal {
         if ["infinity", "inf"].iter().any(|special| unsigned.eq_ignore_ascii_case(special)) {
             return Err(infinity_error());
         }
+
         let (number, exponent) = match word.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, exponent.parse::<i32>().map_err(|_| invalid())?),
             None => (word, 0),
@@ -138,6 +140,7 @@ impl Decimal {
         if (whole.is_empty() && fraction.is_empty()) || !all_digits(whole) || !all_digits(fraction) {
             return Err(invalid());
         }
+
         let mut mantissa: i128 = 0;
         for digit in whole.bytes().chain(fraction.bytes()) {
             mantissa = mantissa
@@ -146,6 +149,7 @@ impl Decimal {
                 .ok_or_else(overflow_error)?;
         }
         let mantissa = if negative { -mantissa } else { mantissa };
+
         // "1.50e1" is 15.0: the exponent moves the point, and a scale below zero becomes digits.
         let scale = i64::try_from(fraction.len()).map_err(|_| overflow_error())? - i64::from(exponent);
         match u8::try_from(scale) {
@@ -165,6 +169,7 @@ impl Decimal {
         if self.is_nan() {
             return out.push_str("NaN");
         }
+
         let scale = usize::from(self.scale);
         if self.mantissa < 0 {
             out.push('-');
@@ -198,6 +203,7 @@ impl Ord for Decimal {
         if self.either_nan(other) {
             return self.is_nan().cmp(&other.is_nan());
         }
+
         // Compare the integer parts first, then the fractions at a common scale, so that nothing overflows.
         let split = |d: &Decimal| {
             let power = 10i128.pow(u32::from(d.scale));

@@ -28,6 +28,7 @@ pub fn session_snapshot(settings: &FormatSettings) -> pg::SessionSnapshot {
         clock: settings.clock.clone(),
         ..pg::SessionSnapshot::default()
     };
+
     if let Some(schemas) = &settings.search_path {
         session_snapshot.schemas = schemas.to_vec();
         session_snapshot.user.has_search_path = true;
@@ -46,6 +47,7 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
             return Err(SqlError::unsupported(format!("the time '{word}' in this place")));
         }
     }
+
     let session_snapshot = session_snapshot(settings);
     let value = pg::io::input(pg_type.oid(), type_mod, text.as_str(), &session_snapshot)?;
     check_domain(pg_type.oid(), &value, &session_snapshot)?;
@@ -79,6 +81,7 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
     if let Some(text) = values::stored_text(bytes, pg_type) {
         return out.push_str(text);
     }
+
     let session_snapshot = session_snapshot(settings);
     let text = values::opaque_value(bytes, pg_type)
         .and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &session_snapshot)?));

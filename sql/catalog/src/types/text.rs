@@ -18,6 +18,7 @@ pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -
     if !column_type.pg_type.is_known() {
         return opaque::parse(&checked, column_type, settings);
     }
+
     match parse_plain(&checked, column_type.pg_type, settings) {
         // The value is infinite or has more digits than `Decimal` holds.
         Err(error) if column_type.pg_type == PgType::Numeric && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
@@ -39,6 +40,7 @@ pub fn checked_text(bytes: &Bytes) -> SqlResult<Text> {
             format!("invalid byte sequence for encoding \"UTF8\": {}", texts.join(" ")),
         )
     };
+
     let text = Text::from_utf8(bytes.clone()).map_err(|e| refuse(e.valid_up_to(), e.error_len().unwrap_or(4)))?;
     match bytes.iter().position(|b| *b == 0) {
         Some(at) => Err(refuse(at, 1)),
@@ -97,6 +99,7 @@ pub(super) fn fit_characters(text: Text, n: usize, column_type: &ColumnType) -> 
             ));
         }
     };
+
     let end = if column_type.pg_type == PgType::Bpchar { str[..end].trim_end_matches(' ').len() } else { end };
     Ok(if end == str.len() { text } else { text.truncated(end) })
 }
@@ -174,6 +177,7 @@ fn format_bytea(bytes: &[u8], escape: bool, out: &mut String) {
         }
         return;
     }
+
     for byte in bytes {
         match byte {
             b'\\' => out.push_str("\\\\"),
@@ -250,10 +254,12 @@ mod tests {
         assert_eq!(round("a\\\\\\001", PgType::Bytea).unwrap(), "\\x615c01");
         assert_eq!(round("{A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11}", PgType::Uuid).unwrap().len(), 36);
         assert_eq!(round("a0ee", PgType::Uuid), Err("22P02"));
+
         let char_4 = ColumnType::characters(PgType::Bpchar, 4).unwrap();
         assert_eq!(round("ab", char_4).unwrap(), "ab  ");
         assert_eq!(round("abcd   ", char_4).unwrap(), "abcd");
         assert_eq!(round("abcde", char_4), Err("22001"));
+
         let varchar_3 = ColumnType::characters(PgType::Varchar, 3).unwrap();
         assert_eq!(round("äöü ", varchar_3).unwrap(), "äöü");
         assert_eq!(round("a\0b", PgType::Text), Err("22021"));
