@@ -159,7 +159,7 @@ impl CatalogSnapshot {
             return Ok(());
         }
 
-        let noun = if object.class == Class::Aggregate { "function" } else { object.class.noun() };
+        let noun = if object.class == Class::Aggregate { "function".to_owned() } else { object.class.noun() };
         Err(denied(format!("must be owner of {noun} {}", object.name)))
     }
 
