@@ -73,7 +73,8 @@ pub fn acl_of(catalog: &Arc<CatalogSnapshot>, arguments: &[Value]) -> SqlResult<
 /// with 42704 for an unknown role, and with 22023 for an unknown privilege.
 pub fn large_object_inquiry(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<(u32, u32, HeldPrivileges)> {
     let (role, rest) = arguments.split_at(arguments.len() - 2);
-    let privilege_named = |word: &str| acl::named(word).filter(|found| [acl::SELECT, acl::UPDATE].contains(found));
+    let privilege_named =
+        |word: &str| acl::named(word).filter(|privilege| [acl::SELECT, acl::UPDATE].contains(privilege));
     Ok((resolve_role(catalog, role.first())?, oid_argument(&rest[0]), parse_privileges(&rest[1], privilege_named)?))
 }
 

@@ -163,10 +163,10 @@ impl IdentityReader<'_> {
     fn column(&self, relation: u32, number: i64) -> IdentityResult {
         let columns = Row::find_all(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
         let Some(column) = columns.iter().find(|row| row.number("attnum") == number) else { return Ok(None) };
-        Ok(self.relation(relation)?.map(|mut found| {
-            found.text = format!("{}.{}", found.text, quoted(column.text("attname")));
-            found.names.push(column.text("attname").to_owned());
-            found
+        Ok(self.relation(relation)?.map(|mut identity| {
+            identity.text = format!("{}.{}", identity.text, quoted(column.text("attname")));
+            identity.names.push(column.text("attname").to_owned());
+            identity
         }))
     }
 
@@ -231,7 +231,7 @@ impl IdentityReader<'_> {
     }
 
     fn type_text(&self, oid: u32) -> SqlResult<String> {
-        Ok(self.data_type(oid)?.map_or_else(|| "NONE".to_owned(), |found| found.text))
+        Ok(self.data_type(oid)?.map_or_else(|| "NONE".to_owned(), |identity| identity.text))
     }
 
     fn domain_constraint(&self, row: &Row) -> IdentityResult {
@@ -247,22 +247,22 @@ impl IdentityReader<'_> {
     fn routine(&self, row: &Row) -> IdentityResult {
         let arguments = row.oids("proargtypes").into_iter().map(|oid| self.type_text(oid));
         let arguments = arguments.collect::<SqlResult<Vec<_>>>()?;
-        let Some(found) = self.named_identity(row, "proname", "pronamespace")? else { return Ok(None) };
+        let Some(identity) = self.named_identity(row, "proname", "pronamespace")? else { return Ok(None) };
         Ok(Some(ObjectIdentity {
             name: None,
-            text: format!("{}({})", found.text, arguments.join(",")),
+            text: format!("{}({})", identity.text, arguments.join(",")),
             arguments,
-            ..found
+            ..identity
         }))
     }
 
     fn operator(&self, row: &Row) -> IdentityResult {
-        let Some(found) = self.named_identity(row, "oprname", "oprnamespace")? else { return Ok(None) };
+        let Some(identity) = self.named_identity(row, "oprname", "oprnamespace")? else { return Ok(None) };
         let left = self.type_text(row.oid("oprleft"))?;
         let right = self.type_text(row.oid("oprright"))?;
-        let text = format!("{}.{}({left},{right})", quoted(&found.names[0]), row.text("oprname"));
+        let text = format!("{}.{}({left},{right})", quoted(&identity.names[0]), row.text("oprname"));
         let arguments = if row.oid("oprleft") == 0 { vec![right] } else { vec![left, right] };
-        Ok(Some(ObjectIdentity { name: None, text, arguments, ..found }))
+        Ok(Some(ObjectIdentity { name: None, text, arguments, ..identity }))
     }
 
     fn cast(&self, row: &Row) -> IdentityResult {
@@ -278,10 +278,10 @@ impl IdentityReader<'_> {
     /// Returns the identity of an operator class or family. The names of its columns begin with `prefix`.
     fn opclass_or_family(&self, row: &Row, prefix: &str) -> IdentityResult {
         let method = self.name("pg_am", "amname", row.oid(&format!("{prefix}method")))?;
-        Ok(self.named_identity(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut found| {
-            found.text = format!("{} USING {}", found.text, quoted(&method));
-            found.names.insert(0, method);
-            found
+        Ok(self.named_identity(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut identity| {
+            identity.text = format!("{} USING {}", identity.text, quoted(&method));
+            identity.names.insert(0, method);
+            identity
         }))
     }
 

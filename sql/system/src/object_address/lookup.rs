@@ -211,8 +211,8 @@ impl NameResolver<'_> {
     }
 
     fn resolve_relation(&self, names: &[String]) -> SqlResult<Row> {
-        let found = self.visible_rows("pg_class", ["relname", "relnamespace"], names)?.into_iter().next();
-        found.ok_or_else(|| SqlError::undefined_table(&names[names.len().saturating_sub(2)..].join(".")))
+        let relation = self.visible_rows("pg_class", ["relname", "relnamespace"], names)?.into_iter().next();
+        relation.ok_or_else(|| SqlError::undefined_table(&names[names.len().saturating_sub(2)..].join(".")))
     }
 
     fn resolve_relation_of_kind(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
@@ -329,8 +329,8 @@ impl NameResolver<'_> {
     }
 
     fn resolve_cast(&self, source: u32, target: u32) -> SqlResult<Address> {
-        let found = self.rows("pg_cast", "castsource", source)?.into_iter().find(|row| row.oid("casttarget") == target);
-        found.map(|row| Address::new(PG_CAST, row.oid("oid"))).ok_or_else(|| {
+        let cast = self.rows("pg_cast", "castsource", source)?.into_iter().find(|row| row.oid("casttarget") == target);
+        cast.map(|row| Address::new(PG_CAST, row.oid("oid"))).ok_or_else(|| {
             undefined_object_error(format!(
                 "cast from type {} to type {}",
                 self.format_type(source),
@@ -340,9 +340,10 @@ impl NameResolver<'_> {
     }
 
     fn resolve_domain_constraint(&self, domain: u32, name: &str) -> SqlResult<Address> {
-        let found = self.rows("pg_constraint", "contypid", domain)?.into_iter().find(|row| row.text("conname") == name);
-        let found = found.map(|row| Address::new(PG_CONSTRAINT, row.oid("oid")));
-        found.ok_or_else(|| {
+        let constraint =
+            self.rows("pg_constraint", "contypid", domain)?.into_iter().find(|row| row.text("conname") == name);
+        let constraint = constraint.map(|row| Address::new(PG_CONSTRAINT, row.oid("oid")));
+        constraint.ok_or_else(|| {
             undefined_object_error(format!("constraint \"{name}\" for domain {}", self.format_type(domain)))
         })
     }

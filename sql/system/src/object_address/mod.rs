@@ -164,17 +164,21 @@ pub fn reference_in(arguments: &[Value]) -> SqlResult<ObjectReference> {
 }
 
 /// Returns the fields of `pg_identify_object`, given the result of [`identify`].
-pub fn identity_values((kind, found): (String, Option<ObjectIdentity>)) -> Vec<Value> {
-    let Some(found) = found else { return vec![Value::Text(kind), Value::Null, Value::Null, Value::Null] };
+pub fn identity_values((kind, identity): (String, Option<ObjectIdentity>)) -> Vec<Value> {
+    let Some(identity) = identity else { return vec![Value::Text(kind), Value::Null, Value::Null, Value::Null] };
     let [schema, name] =
-        [found.schema, found.name].map(|name| name.map_or(Value::Null, |name| Value::Text(quoted(&name))));
-    vec![Value::Text(kind), schema, name, Value::Text(found.text)]
+        [identity.schema, identity.name].map(|name| name.map_or(Value::Null, |name| Value::Text(quoted(&name))));
+    vec![Value::Text(kind), schema, name, Value::Text(identity.text)]
 }
 
 /// Returns the fields of `pg_identify_object_as_address`, given the result of [`identify`].
-pub fn name_values((kind, found): (String, Option<ObjectIdentity>)) -> Vec<Value> {
-    let Some(found) = found else { return vec![Value::Text(kind), Value::Null, Value::Null] };
-    vec![Value::Text(kind), privileges::array(found.names.into_iter()), privileges::array(found.arguments.into_iter())]
+pub fn name_values((kind, identity): (String, Option<ObjectIdentity>)) -> Vec<Value> {
+    let Some(identity) = identity else { return vec![Value::Text(kind), Value::Null, Value::Null] };
+    vec![
+        Value::Text(kind),
+        privileges::array(identity.names.into_iter()),
+        privileges::array(identity.arguments.into_iter()),
+    ]
 }
 
 /// Describes an object that is in no schema, such as `role alice`, or a row of `pg_default_acl`. Returns `None` for

@@ -120,8 +120,8 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         Some(_) => Vec::new(),
         None => snapshot.objects().collect(),
     };
-    let mut all = Vec::from_iter(holders.iter().filter_map(|note| read_note(note)));
-    all.extend(holders.iter().filter_map(|holder| {
+    let mut descriptions = Vec::from_iter(holders.iter().filter_map(|note| read_note(note)));
+    descriptions.extend(holders.iter().filter_map(|holder| {
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
 
