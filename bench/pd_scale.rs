@@ -179,8 +179,11 @@ impl Model {
                     epoch.conf_ver += 1;
                 }
                 for change in step.changes.into_iter().filter_map(|change| change.kind) {
-                    let mut set =
-                        |id, role| region.peers.iter_mut().filter(|p| p.id == id).for_each(|p| p.set_role(role));
+                    let mut set = |id, role| {
+                        for peer in region.peers.iter_mut().filter(|peer| peer.id == id) {
+                            peer.set_role(role);
+                        }
+                    };
                     match change {
                         Change::Promote(id) => set(id, PeerRole::Voter),
                         Change::Demote(id) => set(id, PeerRole::Learner),

@@ -154,7 +154,9 @@ pub async fn watch() {
     for check in (0..CHECKS_PER_EVICTION).cycle() {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
         if check == 0 {
-            PROCESS.services().iter().for_each(kv::Service::evict_unread_system_rows);
+            for service in PROCESS.services() {
+                service.evict_unread_system_rows();
+            }
         }
         run_jemalloc_command(c"arena.4096.decay");
         table::memory::Meter::lacks(&PROCESS, 0);

@@ -298,7 +298,9 @@ impl ScrapeRegistry {
 
     fn gauges(&self, name: &str, help: &str, labels: &[&str], values: &LabeledValues<'_>) {
         self.register(IntGaugeVec::new(opts(name, help), labels), |gauges| {
-            values.iter().for_each(|(label_values, n)| gauges.with_label_values(label_values).set(*n as i64));
+            for (label_values, n) in values {
+                gauges.with_label_values(label_values).set(*n as i64);
+            }
         });
     }
 
@@ -321,7 +323,9 @@ impl ScrapeRegistry {
 
     fn counters(&self, name: &str, help: &str, labels: &[&str], values: &LabeledValues<'_>) {
         self.register(IntCounterVec::new(opts(name, help), labels), |counters| {
-            values.iter().for_each(|(label_values, n)| counters.with_label_values(label_values).inc_by(*n));
+            for (label_values, n) in values {
+                counters.with_label_values(label_values).inc_by(*n);
+            }
         });
     }
 }

@@ -145,7 +145,10 @@ async fn collect_from(console: &Console, store: u64, address: Arc<str>) -> Optio
     let after_ms = console.history.lock().latest(store).map_or(0, |sample| sample.at_ms);
     let mut client = SamplesClient::new(console.channels.to(&address).ok()?);
     let answer = timeout(NODE_TIMEOUT, client.list(ListSamplesRequest { after_ms })).await.ok()?.ok()?;
+
     let mut history = console.history.lock();
-    answer.into_inner().samples.into_iter().for_each(|sample| history.push(store, sample));
+    for sample in answer.into_inner().samples {
+        history.push(store, sample);
+    }
     Some(())
 }

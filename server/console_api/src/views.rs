@@ -117,11 +117,9 @@ pub(super) async fn get_charts(State(console): State<Arc<Console>>, _: LoggedInU
 pub(super) async fn get_replication(viewer: LoggedInUser) -> Reply {
     let mut status = replication_status::fetch(viewer.sql_node.gateway()).await?;
     if !viewer.is_admin() {
-        status
-            .subscriptions
-            .iter_mut()
-            .flat_map(|subscription| &mut subscription.error)
-            .for_each(|error| *error = HIDDEN.to_owned());
+        for error in status.subscriptions.iter_mut().flat_map(|subscription| &mut subscription.error) {
+            *error = HIDDEN.to_owned();
+        }
     }
     json(&status)
 }

@@ -55,7 +55,9 @@ impl Routes {
     pub fn set_relay(&self, address: &str, relay: Option<&str>) {
         let route = Route { relay: relay.map(str::to_owned), end: CancellationToken::new() };
         let former = self.0.lock().insert(address.to_owned(), route);
-        former.into_iter().for_each(|former| former.end.cancel());
+        if let Some(former) = former {
+            former.end.cancel();
+        }
     }
 
     pub(crate) fn route_to(&self, address: &str) -> Route {

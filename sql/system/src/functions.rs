@@ -63,15 +63,16 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
     ("pg_basetype", |_, a| {
-        let found = as_oid(&a[0]).filter(|oid| *oid != 0).and_then(PgType::from_oid);
-        Ok(found.map_or(Datum::Null, |pg_type| Datum::Oid(pg_type.below_domains().oid())))
+        let pg_type = as_oid(&a[0]).filter(|oid| *oid != 0).and_then(PgType::from_oid);
+        Ok(pg_type.map_or(Datum::Null, |pg_type| Datum::Oid(pg_type.below_domains().oid())))
     }),
     ("pg_collation_actual_version", |names, a| {
         crate::objects::pg_collation::actual_version(&names.0, as_oid(&a[0]).unwrap_or(0))
     }),
     ("pg_database_collation_actual_version", |names, a| {
-        let database = names.0.databases().find(|own| Some(oids::database(own.id)) == as_oid(&a[0]));
-        Ok(database.map_or(Datum::Null, |own| crate::objects::pg_collation::database_version(&names.0, own.id)))
+        let database = names.0.databases().find(|database| Some(oids::database(database.id)) == as_oid(&a[0]));
+        Ok(database
+            .map_or(Datum::Null, |database| crate::objects::pg_collation::database_version(&names.0, database.id)))
     }),
     ("pg_index_column_has_property", |names, a| {
         let index = names.find_index(&a[0]);
@@ -108,15 +109,16 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     }),
     ("pg_filenode_relation", |names, a| {
         let is_default = matches!(as_oid(&a[0]), Some(0 | oids::TABLESPACE));
-        let found = names.class_column("relfilenode", &a[1], "oid")?.filter(|_| is_default && as_oid(&a[1]) != Some(0));
+        let relation =
+            names.class_column("relfilenode", &a[1], "oid")?.filter(|_| is_default && as_oid(&a[1]) != Some(0));
         let is_temporary = |oid: &u32| {
             names
                 .0
                 .securable(*oid)
-                .and_then(|own| own.schema)
+                .and_then(|object| object.schema)
                 .is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
         };
-        Ok(found.filter(|oid| !is_temporary(oid)).map_or(Datum::Null, Datum::Oid))
+        Ok(relation.filter(|oid| !is_temporary(oid)).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_function_is_visible", |names, a| Ok(names.is_visible_as(pg::oid::REGPROCEDURE, &a[0]))),
     ("pg_get_replica_identity_index", |names, a| names.replica_identity_index(&a[0])),
@@ -133,8 +135,8 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
         Ok(Datum::Bool(others.into_iter().any(|schema| Some(oids::temporary(schema)) == as_oid(&a[0]))))
     }),
     ("pg_my_temp_schema", |names, _| {
-        let own = Some(names.own_temp_schema()).filter(|schema| !schema.is_empty());
-        Ok(Datum::Oid(own.map_or(0, oids::temporary)))
+        let temporary_schema = Some(names.own_temp_schema()).filter(|schema| !schema.is_empty());
+        Ok(Datum::Oid(temporary_schema.map_or(0, oids::temporary)))
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_operator_is_visible", |names, a| Ok(names.is_visible_as(pg::oid::REGOPERATOR, &a[0]))),
@@ -145,7 +147,7 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_relation_is_publishable", |names, a| {
         let exists = as_oid(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
         Ok(if exists {
-            Datum::Bool(names.table_of(&a[0]).is_some_and(|own| own.is_publishable()))
+            Datum::Bool(names.table_of(&a[0]).is_some_and(|table| table.is_publishable()))
         } else {
             Datum::Null
         })
@@ -160,9 +162,9 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_type_is_visible", |names, a| Ok(names.is_visible_as(pg::oid::REGTYPE, &a[0]))),
     ("shobj_description", |names, a| {
         let mut comments = crate::objects::pg_shdescription::comments(&names.0);
-        let found =
+        let entry =
             comments.find(|((class, _), subject, _)| Some(*subject) == as_oid(&a[0]) && as_text(&a[1]) == *class);
-        Ok(found.map_or(Datum::Null, |(.., comment)| Datum::text(comment)))
+        Ok(entry.map_or(Datum::Null, |(.., comment)| Datum::text(comment)))
     }),
 ];
 

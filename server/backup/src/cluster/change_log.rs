@@ -81,7 +81,9 @@ impl ChangeLog {
 
     fn collect_live_tables(&mut self) {
         self.live_tables = LiveTables::default();
-        self.tables.values().for_each(|table| self.live_tables.add(table));
+        for table in self.tables.values() {
+            self.live_tables.add(table);
+        }
     }
 
     /// Returns the timestamp up to which all changes were read.

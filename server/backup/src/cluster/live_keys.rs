@@ -126,7 +126,11 @@ impl LiveKeys {
         let mut live = LiveKeys::default();
         for (key, value) in catalog.rows() {
             match system_table(key) {
-                Some(DESCRIPTORS) => TableStorage::decode(value)?.iter().for_each(|table| live.tables.add(table)),
+                Some(DESCRIPTORS) => {
+                    if let Some(table) = TableStorage::decode(value)? {
+                        live.tables.add(&table);
+                    }
+                }
                 Some(OBJECTS) => live.large_objects.extend(large_object_storage_id(value)?),
                 _ => {}
             }

@@ -19,8 +19,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for builtin in predefined() {
         push_collation(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
     }
-    for own in super::user_objects::rows::<Collation>(snapshot)? {
-        push_collation(&mut rows, own.oid, &own.name, own.namespace, own.definition.as_ref());
+    for collation in super::user_objects::rows::<Collation>(snapshot)? {
+        push_collation(&mut rows, collation.oid, &collation.name, collation.namespace, collation.definition.as_ref());
     }
     Ok(rows)
 }
@@ -74,6 +74,6 @@ pub(crate) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Dat
 pub(crate) fn actual_version(snapshot: &CatalogSnapshot, collation: u32) -> SqlResult<Datum> {
     let unknown =
         || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation with OID {collation} does not exist"));
-    let found = snapshot.collation(collation).ok_or_else(unknown)?.rules;
-    Ok(version(found.collator.is_some() && collation != oids::DEFAULT_COLLATION))
+    let rules = snapshot.collation(collation).ok_or_else(unknown)?.rules;
+    Ok(version(rules.collator.is_some() && collation != oids::DEFAULT_COLLATION))
 }

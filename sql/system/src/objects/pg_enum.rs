@@ -7,9 +7,9 @@ use crate::row::row;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");
-    for own in user_objects::types(snapshot)? {
-        let labels = own.labels().unwrap_or_default().iter();
-        rows.extend(labels.map(|label| row![label.oid, own.oid, label.sort_order, &label.label]).collect());
+    for data_type in user_objects::types(snapshot)? {
+        let labels = data_type.labels().unwrap_or_default().iter();
+        rows.extend(labels.map(|label| row![label.oid, data_type.oid, label.sort_order, &label.label]).collect());
     }
     Ok(rows)
 }

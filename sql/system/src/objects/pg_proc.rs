@@ -23,8 +23,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             row[defaults] = Value::Text(expression_placeholder(row[0].as_oid().unwrap_or_default()));
         }
     }
-    let own = user_objects::rows::<Function>(snapshot)?;
-    table.extend(library_functions().iter().chain(&own).map(|function| function_row(function)).collect());
+    let user_functions = user_objects::rows::<Function>(snapshot)?;
+    table.extend(library_functions().iter().chain(&user_functions).map(|function| function_row(function)).collect());
     Ok(table)
 }
 

@@ -13,8 +13,8 @@ fn table<R: CatalogRow>(
     convert: impl Fn(&R) -> pg::Rows,
 ) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, name);
-    let own = user_objects::rows::<R>(snapshot)?;
-    table.extend(builtin::text_search().all::<R>().chain(&own).flat_map(|row| convert(row)).collect());
+    let user_rows = user_objects::rows::<R>(snapshot)?;
+    table.extend(builtin::text_search().all::<R>().chain(&user_rows).flat_map(|row| convert(row)).collect());
     Ok(table)
 }
 

@@ -153,7 +153,9 @@ fn template_rows(columns: &[(&str, u32)], step: i16, common: &[(&str, catalog::t
 }
 
 fn push_templates(rows: &mut SystemTable, relation: u32, models: &[Vec<Value>]) {
-    models.iter().for_each(|model| rows.push_like(model, &[("attrelid", oid(relation))]));
+    for model in models {
+        rows.push_like(model, &[("attrelid", oid(relation))]);
+    }
 }
 
 fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
@@ -252,6 +254,8 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             }
         }
     }
-    ToastTable::of_system_tables().for_each(|toast| push_toast(&mut rows, toast));
+    for toast in ToastTable::of_system_tables() {
+        push_toast(&mut rows, toast);
+    }
     rows.into_rows()
 });

@@ -19,7 +19,9 @@ use crate::functions::{condition_placeholder, expression_placeholder};
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for table in snapshot.tables() {
-        indexes::of(table).for_each(|index| push_index(&mut rows, snapshot, table, &index));
+        for index in indexes::of(table) {
+            push_index(&mut rows, snapshot, table, &index);
+        }
     }
     push_toast_indexes(&mut rows, snapshot);
     Ok(rows)

@@ -14,19 +14,20 @@ use crate::{
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, "pg_statistic_ext");
-    for own in user_objects::rows::<Statistics>(snapshot)? {
-        let mut keys = user_objects::column_numbers(snapshot, own.relation, &own.columns);
+    for statistics in user_objects::rows::<Statistics>(snapshot)? {
+        let mut keys = user_objects::column_numbers(snapshot, statistics.relation, &statistics.columns);
         keys.sort_unstable();
-        let expressions = (!own.expressions.is_empty()).then(|| crate::functions::expression_placeholder(own.oid));
-        let kinds = array(own.kinds.iter().copied());
+        let expressions =
+            (!statistics.expressions.is_empty()).then(|| crate::functions::expression_placeholder(statistics.oid));
+        let kinds = array(statistics.kinds.iter().copied());
         table.extend(vec![row![
-            own.oid,
-            own.relation,
-            &own.name,
-            own.namespace,
+            statistics.oid,
+            statistics.relation,
+            &statistics.name,
+            statistics.namespace,
             OWNER,
             vector(keys),
-            own.target,
+            statistics.target,
             kinds,
             expressions
         ]]);
@@ -35,11 +36,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Returns the texts of a statistics object's expressions.
-pub(crate) fn expressions(snapshot: &CatalogSnapshot, own: &Statistics) -> SqlResult<Vec<String>> {
+pub(crate) fn expressions(snapshot: &CatalogSnapshot, statistics: &Statistics) -> SqlResult<Vec<String>> {
     let catalog = snapshot.shared();
     let session = snapshot.display_settings();
     let deparser = Deparser::display(&catalog, &session, false);
-    let shown =
-        |sql| Ok(deparser.stored_expression(sql, Place::StatisticsExpression, Rows::Table(own.relation), None)?);
-    own.expressions.iter().map(shown).collect()
+    let shown = |sql| {
+        Ok(deparser.stored_expression(sql, Place::StatisticsExpression, Rows::Table(statistics.relation), None)?)
+    };
+    statistics.expressions.iter().map(shown).collect()
 }
