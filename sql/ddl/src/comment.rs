@@ -30,15 +30,17 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
         CommentTarget::Schema(_) => return Ok(None),
         CommentTarget::Relation(class, name) => (catalog.securable_relation(name)?, Some(*class)),
         CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _) => match catalog.securable_relation(name) {
-            Ok(found) if matches!(found.class, Class::Table | Class::MaterializedView) => (found, None),
+            Ok(relation) if matches!(relation.class, Class::Table | Class::MaterializedView) => (relation, None),
             _ => return Ok(None),
         },
     };
+
     if let Some(class) = class.filter(|class| *class != holder.class) {
         let article = if class == Class::Index { "an" } else { "a" };
         let message = format!("\"{}\" is not {article} {}", holder.name, class.noun());
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
+
     let id = pg::oids::id_of(holder.oid).ok_or_else(|| SqlError::unsupported("a comment on a system table"))?;
     let subject = catalog.by_id(id).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
     Ok(Some((subject, holder)))
@@ -50,11 +52,13 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
     let catalog = Arc::clone(&pending.catalog);
     let relation = pg::oids::id_of(holder.oid);
     catalog.check_owner(&holder)?;
+
     let is_older = |note: &&Object| read_note(note).is_some_and(|stored_comment| stored_comment.subject == subject);
     let older = match relation {
         Some(relation) => catalog.users_of(relation).find(is_older),
         None => catalog.of_kind(ObjectKind::Note).find(is_older),
     };
+
     let numbers = [subject.class, subject.oid, subject.column].map(|number| number.to_string());
     pending.put_object(Arc::new(ObjectDescriptor {
         id: older.map_or(id, |older| older.id),
@@ -86,5 +90,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
         let notes = pending.catalog.attached_to(table.id).filter(|note| read_note(note).is_some_and(is_gone));
         dropped.extend(notes.map(|note| note.id));
     }
-    dropped.into_iter().for_each(|id| pending.drop_object(id));
+
+    for id in dropped {
+        pending.drop_object(id);
+    }
 }

@@ -145,8 +145,10 @@ impl PendingDdl {
             let id = table.id;
             Arc::make_mut(&mut table).name_not_nulls(|name| self.catalog.has_not_null_named(&schema, name, id));
         }
+
         self.record_base_descriptor(table.id);
         self.changes.base.require(&self.catalog, &table.schema, &[]);
+
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
@@ -192,6 +194,7 @@ impl PendingDdl {
         if !self.created_tables.contains(&table.id) {
             self.changes.dropped.push(Arc::clone(table));
         }
+
         self.discard_storage(table.storage_id);
         for sequence in self.owned_sequences(table.id) {
             self.drop_sequence(&sequence);
@@ -242,8 +245,9 @@ impl PendingDdl {
             match self.catalog.object(object.id) {
                 None => self.created_objects.push(object.id),
                 Some(_) if self.created_objects.contains(&object.id) => {}
-                Some(known_object) => _ = self.changes.expected.entry(known_object.id).or_insert(known_object.version),
+                Some(old) => _ = self.changes.expected.entry(old.id).or_insert(old.version),
             }
+
             self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
             self.changes.base.require(&self.catalog, &object.schema, &object.objects);
             self.changes.put_objects.retain(|candidate| candidate.id != object.id);
@@ -296,7 +300,8 @@ impl PendingDdl {
     }
     /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
     fn record_base_descriptor(&mut self, table: u32) {
-        if let (Some(descriptor), false) = (self.catalog.by_id(table), self.created_tables.contains(&table))
+        if !self.created_tables.contains(&table)
+            && let Some(descriptor) = self.catalog.by_id(table)
             && let Entry::Vacant(expected) = self.changes.expected.entry(table)
         {
             expected.insert(descriptor.version);

@@ -36,12 +36,12 @@ pub fn resolve(
             return Err(SqlError::unsupported("a change of a view in the schema flaredb"));
         }
         ObjectName::Relation(name) => match catalog.securable_relation(name)? {
-            found if class == Class::Table || found.class == class => found,
-            found => {
+            securable if class == Class::Table || securable.class == class => securable,
+            securable => {
                 let article = if class == Class::Index { "an" } else { "a" };
                 return Err(SqlError::new(
                     SqlState::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not {article} {}", found.name, class.noun()),
+                    format!("\"{}\" is not {article} {}", securable.name, class.noun()),
                 ));
             }
         },
@@ -55,28 +55,33 @@ pub fn resolve(
             let kind = if class == Class::Aggregate { Class::Function } else { class }.object_type();
             let oid = analyzer::define::find(&catalog.shared(), session_snapshot, kind, &name.node)?.oid;
             check_not_dependent_type(catalog, class, oid)?;
-            let found = catalog.securable(oid).filter(|found| all_privileges(found.class) == all_privileges(class));
-            let found =
-                found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
-            catalog.check_schema_usage(&found)?;
-            if class == Class::Aggregate && found.class != class && !found.is_builtin() {
-                let function = catalog.addresses_of(&found)?.pop().map(|address| catalog.described(address));
+
+            let securable =
+                catalog.securable(oid).filter(|securable| all_privileges(securable.class) == all_privileges(class));
+            let securable = securable
+                .ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
+            catalog.check_schema_usage(&securable)?;
+            if class == Class::Aggregate && securable.class != class && !securable.is_builtin() {
+                let function = catalog.addresses_of(&securable)?.pop().map(|address| catalog.described(address));
                 let message = format!("{} is not an aggregate", function.unwrap_or_default());
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            found
+            securable
         }
         ObjectName::AllIn(schema) => {
             catalog.check(&catalog.securable_schema(schema)?, acl::USAGE)?;
             let tables = catalog.tables().map(|table| Securable::table(table));
             let sequences = catalog.sequences().map(|sequence| Securable::sequence(sequence));
             let all = tables.chain(sequences).chain(catalog.objects().filter_map(|object| Securable::object(object)));
-            let is_meant = |found: &Securable| match class {
-                Class::Function => matches!(found.class, Class::Function | Class::Aggregate),
-                Class::Procedure => found.class == class,
-                _ => all_privileges(found.class) == all_privileges(class),
+
+            let is_meant = |securable: &Securable| match class {
+                Class::Function => matches!(securable.class, Class::Function | Class::Aggregate),
+                Class::Procedure => securable.class == class,
+                _ => all_privileges(securable.class) == all_privileges(class),
             };
-            return Ok(all.filter(|found| found.schema.as_ref() == Some(schema) && is_meant(found)).collect());
+            return Ok(all
+                .filter(|securable| securable.schema.as_ref() == Some(schema) && is_meant(securable))
+                .collect());
         }
     }])
 }
@@ -110,6 +115,7 @@ impl RequestedPrivileges {
                 acl::named(name).ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))
             };
             let privilege = name.as_ref().map(parse_privilege).transpose()?;
+
             let (valid, noun) = match change.class {
                 Class::Table if columns.is_empty() => (valid, "relation".to_owned()),
                 Class::Table => (acl::OF_COLUMNS, "column".to_owned()),
@@ -119,6 +125,7 @@ impl RequestedPrivileges {
             if let Some(privilege) = privilege.filter(|privilege| privilege & !valid != 0) {
                 return Err(invalid_grant_error(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
             }
+
             if columns.is_empty() {
                 requested.object_level = requested.object_level.zip(privilege).map(|(earlier, new)| earlier | new)
             } else {
@@ -152,15 +159,15 @@ pub fn run(
         .into_iter()
         .map(|name| resolve(&catalog, change.class, name, session_snapshot))
         .collect::<SqlResult<Vec<_>>>()?;
-    let mut granting = GrantExecution::new(&catalog, change)?;
+
+    let mut execution = GrantExecution::new(&catalog, change)?;
     // GRANT … ON TABLE also accepts sequences.
-    let privileges = RequestedPrivileges::parse(
-        change,
-        all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
-    )?;
+    let sequence_privileges = if change.class == Class::Table { acl::USAGE } else { 0 };
+    let privileges = RequestedPrivileges::parse(change, all_privileges(change.class) | sequence_privileges)?;
+
     for object in objects.iter().flatten() {
         let mut protection = Protection::clone(&pending.catalog.protection(object));
-        granting.apply_to_object(object, &privileges, &mut protection)?;
+        execution.apply_to_object(object, &privileges, &mut protection)?;
         pending.protect(object, protection);
     }
 
@@ -168,9 +175,9 @@ pub fn run(
     if !own_names.is_empty() {
         let message = "the privileges on the members of the schema flaredb are fixed, and have not changed";
         let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message);
-        granting.warnings.push(warning.with_hint("The members of pg_monitor can read its views."));
+        execution.warnings.push(warning.with_hint("The members of pg_monitor can read its views."));
     }
-    Ok(granting.warnings)
+    Ok(execution.warnings)
 }
 
 /// Returns whether `name` means a view of the schema `flaredb`, or all members of that schema.
@@ -200,21 +207,23 @@ pub fn on_large_object(
     metadata: &mut Metadata,
 ) -> SqlResult<Vec<SqlError>> {
     check_grantor(catalog, change)?;
-    let mut granting = GrantExecution::new(catalog, change, true)?;
+    let mut execution = GrantExecution::new(catalog, change, true)?;
     let all = all_privileges(Class::LargeObject);
     let requested = RequestedPrivileges::parse(change, all)?.object_level;
+
     let mut acl = metadata.effective_acl();
     let owner = metadata.owner;
     let roles = catalog.roles_of(catalog.user(), true);
     if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
         return Err(denied(format!("permission denied for large object {oid}")));
     }
+
     let text = format!("\"large object {oid}\"");
     let (grantor, allowed) =
-        granting.select_best_grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
-    granting.apply(&mut acl, owner, grantor, allowed)?;
+        execution.select_best_grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
+    execution.apply(&mut acl, owner, grantor, allowed)?;
     metadata.acl = Some(acl);
-    Ok(granting.warnings)
+    Ok(execution.warnings)
 }
 
 impl<'a> GrantExecution<'a> {
@@ -231,13 +240,14 @@ impl<'a> GrantExecution<'a> {
     fn apply_to_object(
         &mut self,
         object: &Securable,
-        wanted_privileges: &RequestedPrivileges,
+        requested: &RequestedPrivileges,
         protection: &mut Protection,
     ) -> SqlResult<()> {
         let all = all_privileges(object.class);
         let name = &object.name;
         let owner = protection.owner;
-        let whole = wanted_privileges.object_level.unwrap_or(all);
+        let whole = requested.object_level.unwrap_or(all);
+
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
@@ -250,6 +260,7 @@ impl<'a> GrantExecution<'a> {
             }
             _ => return Err(invalid_grant_error("invalid privilege type USAGE for table")),
         }
+
         let before = protection.acl.clone().unwrap_or_else(|| default_acl(object.class, owner));
         if whole & all != 0 {
             if self.catalog.held(self.catalog.user(), object) == HeldPrivileges::default() {
@@ -259,17 +270,19 @@ impl<'a> GrantExecution<'a> {
                 &before,
                 owner,
                 whole & all,
-                wanted_privileges.object_level.is_none(),
+                requested.object_level.is_none(),
                 &format!("\"{name}\""),
             );
             self.apply(protection.acl.insert(before.clone()), owner, grantor, allowed)?;
         }
-        for (number, (column, privileges)) in self.column_privileges(object, wanted_privileges, protection)? {
+
+        for (number, (column, privileges)) in self.column_privileges(object, requested, protection)? {
             let text = format!("column \"{column}\" of relation \"{name}\"");
             let column_privileges = self.catalog.held_on_column(self.catalog.user(), object, number);
             if (column_privileges.privileges | column_privileges.options) & acl::OF_COLUMNS == 0 {
                 return Err(denied(format!("permission denied for {text}")));
             }
+
             let acl = protection.columns.entry(number).or_default();
             let both = Acl { items: [&before.items[..], &acl.items].concat() };
             let (grantor, allowed) =
@@ -284,22 +297,21 @@ impl<'a> GrantExecution<'a> {
     fn column_privileges(
         &self,
         object: &Securable,
-        wanted_privileges: &RequestedPrivileges,
+        requested: &RequestedPrivileges,
         protection: &Protection,
     ) -> SqlResult<BTreeMap<u32, (String, Privileges)>> {
         let mut changed = BTreeMap::new();
-        if wanted_privileges.column_level.is_empty() && protection.columns.is_empty() {
+        if requested.column_level.is_empty() && protection.columns.is_empty() {
             return Ok(changed);
         }
+
         let all = self.catalog.columns_with_privileges(object);
-        let implied = if self.change.grants {
-            0
-        } else {
-            wanted_privileges.object_level.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS
-        };
+        let implied =
+            if self.change.grants { 0 } else { requested.object_level.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
         let granted = all.iter().filter(|(number, _)| implied != 0 && protection.columns.contains_key(number));
         changed.extend(granted.map(|(number, name)| (*number, (name.clone(), implied))));
-        for (name, privileges) in &wanted_privileges.column_level {
+
+        for (name, privileges) in &requested.column_level {
             let (number, _) = all
                 .iter()
                 .find(|(_, candidate)| candidate == name)
@@ -323,6 +335,7 @@ impl<'a> GrantExecution<'a> {
         let roles = if self.catalog.is_superuser() { vec![owner] } else { self.catalog.roles_of(user, true) };
         let able = roles.into_iter().map(|role| (role, acl.held(&[role], owner).options & required_privileges));
         let (grantor, allowed) = able.rev().max_by_key(|(_, allowed)| allowed.count_ones()).unwrap_or((user, 0));
+
         if allowed == 0 || (allowed != required_privileges && !is_all) {
             let some = if allowed == 0 { "no" } else { "not all" };
             let (state, done) =
@@ -335,14 +348,15 @@ impl<'a> GrantExecution<'a> {
     fn apply(&self, acl: &mut Acl, owner: u32, grantor: u32, privileges: Privileges) -> SqlResult<()> {
         let grantors = Grantors { owner, inherited: &|role| self.catalog.roles_of(role, true) };
         let options = if self.change.grant_option { privileges } else { 0 };
-        self.grantees.iter().try_for_each(|&grantee| {
+        for &grantee in &self.grantees {
             let item = AclItem { grantee, grantor, privileges, options };
             if self.change.grants {
-                acl.grant(item, &grantors)
+                acl.grant(item, &grantors)?;
             } else {
-                acl.revoke(AclItem { privileges: privileges & !options, ..item }, self.change.cascade, &grantors)
+                acl.revoke(AclItem { privileges: privileges & !options, ..item }, self.change.cascade, &grantors)?;
             }
-        })
+        }
+        Ok(())
     }
 }
 
@@ -371,12 +385,13 @@ pub fn alter_defaults(
     change: &AclChange,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let granting = GrantExecution::new(&catalog, change)?;
+    let execution = GrantExecution::new(&catalog, change)?;
     let all = all_privileges(change.class);
     let privileges = RequestedPrivileges::parse(change, all)?;
     if !privileges.column_level.is_empty() {
         return Err(invalid_grant_error("default privileges cannot be set for columns"));
     }
+
     let mut places = schemas.iter().map(|schema| catalog.securable_schema(schema)).collect::<SqlResult<Vec<_>>>()?;
     if places.is_empty() {
         places.push(catalog.own_database());
@@ -397,12 +412,16 @@ pub fn alter_defaults(
         }
         for place in &places {
             let initial = if schemas.is_empty() { default_acl(change.class, role) } else { Acl::default() };
+
             let mut protection = Protection::clone(&pending.catalog.protection(place));
             let at = protection.defaults.iter().position(|default| default.role == role && default.objects == objects);
             let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
-            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all))?;
-            let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
-            protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
+
+            execution.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all))?;
+            let acl = acl.sorted();
+            if acl != initial {
+                protection.defaults.push(DefaultAcl { role, objects: objects.to_owned(), acl });
+            }
             pending.protect(place, protection);
         }
     }
@@ -413,14 +432,17 @@ pub fn alter_defaults(
 /// built-in default ACL.
 pub fn first_acl(catalog: &CatalogSnapshot, class: Class, schema: Option<&str>, owner: u32) -> Option<Acl> {
     let defaults_of = |place: Securable| {
-        let is_it =
-            |known_acl: &&DefaultAcl| known_acl.role == owner && known_acl.objects == default_acl_object_type(class);
-        catalog.protection(&place).defaults.iter().find(is_it).map(|default| default.acl.clone())
+        let applies =
+            |default: &&DefaultAcl| default.role == owner && default.objects == default_acl_object_type(class);
+        catalog.protection(&place).defaults.iter().find(applies).map(|default| default.acl.clone())
     };
+
     let initial = default_acl(class, owner);
     let mut acl = defaults_of(catalog.own_database()).unwrap_or_else(|| initial.clone());
     let added = schema.and_then(|schema| defaults_of(catalog.securable_schema(schema).ok()?));
-    added.into_iter().flat_map(|added| added.items).for_each(|item| acl.add(item));
+    for item in added.into_iter().flat_map(|added| added.items) {
+        acl.add(item);
+    }
     Some(acl.sorted()).filter(|acl| *acl != initial)
 }
 
@@ -434,6 +456,7 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     if roles != **catalog.roles() {
         pending.put_roles(roles);
     }
+
     for (object, protection) in catalog.protected() {
         let mut protection = Protection::clone(&protection);
         let grantors = Grantors { owner: protection.owner, inherited: &|role| catalog.roles_of(role, true) };
@@ -442,6 +465,7 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
                 acl.revoke(item, true, &grantors)?;
             }
         }
+
         if object.class != Class::Database || object == catalog.own_database() {
             protection.defaults.retain_mut(|default| {
                 default.acl.items.retain(|item| item.grantee != role);
@@ -459,13 +483,16 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
                 default.role != role && !is_idle
             });
         }
+
         // A role must not be able to remove itself from a restrictive policy with DROP OWNED.
         let may_change = catalog.acts_as(catalog.user(), protection.owner);
         for policy in protection.policies.iter_mut().filter(|policy| policy.permissive || may_change) {
             policy.roles.retain(|bound| *bound != role);
         }
         let unbound = protection.policies.extract_if(.., |policy| policy.roles.is_empty());
-        unbound.flat_map(|policy| policy.conditions()).for_each(|id| pending.drop_object(id));
+        for id in unbound.flat_map(|policy| policy.conditions()) {
+            pending.drop_object(id);
+        }
         pending.protect(&object, protection);
     }
     Ok(())

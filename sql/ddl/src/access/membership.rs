@@ -42,10 +42,11 @@ impl Administrator<'_> {
     /// privilege, with 0LP01 for a cycle, and with 2BP01 if other grants depend on a revoked one.
     pub fn change(self, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
         let actor = self.catalog.searched().actor;
-        let mut notices = Vec::new();
         let named_grantor = change.grantor.as_ref().map(|name| roles::oid_of(roles, actor, name)).transpose()?;
         let members =
             change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
+
+        let mut notices = Vec::new();
         for name in change.roles.iter().filter(|_| !members.is_empty()) {
             let role = roles::oid_of(roles, actor, name)?;
             if change.grants && role == DATABASE_OWNER {
@@ -56,12 +57,14 @@ impl Administrator<'_> {
             if change.options.admin == Some(true) {
                 check_not_granted_back(roles, role, grantor, &members)?;
             }
+
             for &member in &members {
-                notices.extend(if change.grants {
+                let notice = if change.grants {
                     grant(roles, [role, member, grantor], change.options)?
                 } else {
                     revoke(roles, [role, member, grantor], change)?
-                });
+                };
+                notices.extend(notice);
             }
         }
         Ok(notices)
@@ -80,9 +83,11 @@ impl Administrator<'_> {
             };
             denied(format!("permission denied to {verb} role \"{name}\"")).with_detail(detail)
         };
+
         if !roles.is_admin(user, role) || (roles.is_superuser(role) && !roles.is_superuser(user)) {
             return Err(refusal());
         }
+
         let may_grant = |grantor| grantor == POSTGRES_OID || roles.is_direct_admin(grantor, role);
         match named {
             Some(grantor) if !self.catalog.acts_as(user, grantor) || (grants && !may_grant(grantor)) => {
@@ -106,14 +111,17 @@ fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32
     if grantor == POSTGRES_OID {
         return Ok(());
     }
+
     let mut rest = roles.clone();
     rest.memberships.retain(|grant| grant.role != role || !members.contains(&grant.member));
-    members.iter().for_each(|member| revoke_dependents(&mut rest, role, *member));
-    if rest.is_direct_admin(grantor, role) && !members.contains(&POSTGRES_OID) {
-        Ok(())
-    } else {
-        Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor"))
+    for member in members {
+        revoke_dependents(&mut rest, role, *member);
     }
+
+    if !rest.is_direct_admin(grantor, role) || members.contains(&POSTGRES_OID) {
+        return Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor"));
+    }
+    Ok(())
 }
 
 fn position_of(roles: &Roles, key: [u32; 3]) -> Option<usize> {
@@ -140,11 +148,13 @@ pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions
     if roles.reached(role, false).contains(&member) {
         return Err(invalid_grant_error(format!("role \"{role_name}\" is a member of role \"{member_name}\"")));
     }
+
     let Some(at) = position_of(roles, key) else {
         let plain = Membership { role, member, grantor, admin: false, inherit: roles.inherits(member), set: true };
         roles.memberships.push(with_options(plain, options));
         return Ok(None);
     };
+
     let before = roles.memberships[at];
     roles.memberships[at] = with_options(before, options);
     let message = format!(
@@ -161,12 +171,14 @@ fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlRes
             format!("role \"{member}\" has not been granted membership in role \"{role}\" by role \"{grantor}\"");
         return Ok(Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message)));
     };
+
     let before = roles.memberships[at];
     if change.options == MembershipOptions::default() {
         roles.memberships.remove(at);
     } else {
         roles.memberships[at] = with_options(before, change.options);
     }
+
     let count = roles.memberships.len();
     if before.admin {
         revoke_dependents(roles, before.role, before.member);

@@ -36,12 +36,14 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         .filter(|object| object.extension.is_none() && before.object(object.id) != Some(object));
     let mut changed: Vec<Securable> =
         tables.chain(sequences).chain(objects.filter_map(|object| Securable::object(object))).collect();
+
     let public = now.securable_schema(PUBLIC_SCHEMA)?;
     match (before.has_schema(PUBLIC_SCHEMA), now.has_schema(PUBLIC_SCHEMA)) {
         (false, true) => changed.push(public.clone()),
         (true, false) => pending.stage_owner_and_acls(now.protection_key(&public), None),
         _ => {}
     }
+
     for object in changed {
         let old = before.securable(object.oid).filter(|_| object != public);
         let is_renamed = |old: &Securable| (&old.schema, &old.name) != (&object.schema, &object.name);
@@ -51,26 +53,24 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         {
             check_create(&now, &object, now.user())?;
         }
+
         let table = table_of_sequence(&now, &object);
         let linked = table.as_ref().map(|table| pending.catalog.protection(table).owner);
         if old.is_none() {
-            table.iter().try_for_each(|table| pending.catalog.check_owner(table))?;
+            if let Some(table) = &table {
+                pending.catalog.check_owner(table)?;
+            }
             // CREATE DATABASE sets its own owner, so keep that one.
             let chosen = (object.class == Class::Database).then(|| now.protection(&object).owner);
             let owner = linked.or(chosen).unwrap_or(now.user());
-            pending.protect(
-                &object,
-                Protection {
-                    owner,
-                    acl: grant::first_acl(&now, object.class, object.schema.as_deref(), owner),
-                    ..Protection::default()
-                },
-            );
+            let acl = grant::first_acl(&now, object.class, object.schema.as_deref(), owner);
+            pending.protect(&object, Protection { owner, acl, ..Protection::default() });
         } else if linked.is_some_and(|owner| owner != now.protection(&object).owner) {
             let message = "sequence must have same owner as table it is linked to";
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
     }
+
     // CREATE VIEW and CREATE FUNCTION drop nothing, and must not take longer with each object of the cluster.
     let created = pending.created_objects.last().filter(|id| !before.has(**id)).and_then(|id| now.object(*id));
     if !created.is_some_and(|object| matches!(object.kind, pg::ObjectKind::View | pg::ObjectKind::Function)) {
@@ -93,6 +93,7 @@ fn remove_dropped_acls(pending: &mut PendingDdl) {
             (_, Some(id)) => now.object(id).is_some(),
             (None, None) => true,
         };
+
         let has_parts = !protection.columns.is_empty();
         if !is_there {
             pending.stage_owner_and_acls((scope, oid), None);
@@ -132,6 +133,7 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
         }
         Some(schema) => catalog.securable_schema(schema)?,
     };
+
     match (catalog.held(role, &place).privileges & acl::CREATE, object.class) {
         (0, Class::Extension) => Err(denied(format!("permission denied to create extension \"{}\"", object.name))
             .with_hint("Must have CREATE privilege on current database to create this extension.")),
@@ -157,6 +159,7 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     if catalog.protection(object).owner == to && !(object.is_builtin() && object.class == Class::Table) {
         return Ok(None);
     }
+
     if object.class == Class::Index {
         let warning = SqlError::notice(
             Severity::Warning,
@@ -175,8 +178,10 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     if object.is_builtin() && object.class != Class::Database && name != PUBLIC_SCHEMA {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
     }
+
     catalog.check_can_set_role(to)?;
-    transfer_ownership(pending, object, to).map(|()| None)
+    transfer_ownership(pending, object, to)?;
+    Ok(None)
 }
 
 /// Makes the role `to` the owner of an object and of its owned sequences. Fails with 42501 if the new owner lacks
@@ -189,11 +194,14 @@ fn transfer_ownership(pending: &mut PendingDdl, object: &Securable, to: u32) -> 
     let is_of_new_owner = object.schema.is_some() || object.class == Class::Publication;
     check_create(&catalog, object, if is_of_new_owner { to } else { catalog.user() })?;
     check_superuser_owner(&catalog, object, to)?;
+
     let sequences = id_of(object.oid).map(|table| pending.owned_sequences(table)).unwrap_or_default();
     for object in sequences.iter().map(|sequence| Securable::sequence(sequence)).chain([object.clone()]) {
         let mut protection = Protection::clone(&catalog.protection(&object));
         let old = std::mem::replace(&mut protection.owner, to);
-        protection.acls_mut().for_each(|acl| acl.transfer(old, to));
+        for acl in protection.acls_mut() {
+            acl.transfer(old, to);
+        }
         pending.protect(&object, protection);
     }
     Ok(())
@@ -236,6 +244,7 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
         );
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
+
     let owned =
         catalog.protected().into_iter().filter(|(_, protection)| protection.owner == role).map(|(object, _)| object);
     Ok(owned.filter(|object| table_of_sequence(catalog, object).is_none()).collect())
@@ -249,6 +258,7 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
         let detail = format!("Only roles with privileges of role \"{name}\" may reassign objects to it.");
         return Err(denied("permission denied to reassign objects").with_detail(detail));
     }
+
     // Without SET, the user must not get a SECURITY DEFINER function of `to`. PostgreSQL exempts relations and types.
     let is_exempt = |object: &Securable| {
         use Class::{Domain, Index, MaterializedView, Sequence, Table, Type, View};
@@ -257,9 +267,13 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     if role != to && !owned.iter().all(is_exempt) {
         pending.catalog.check_can_set_role(to)?;
     }
+
     // Schemas go first: the new owner needs CREATE on them for their objects.
     owned.sort_by_key(|object| object.schema.is_some());
-    owned.iter().try_for_each(|object| transfer_ownership(pending, object, to))
+    for object in &owned {
+        transfer_ownership(pending, object, to)?;
+    }
+    Ok(())
 }
 
 /// Returns an object's kind and name, such as `table t`, for error messages about dependencies.
@@ -276,6 +290,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
     debug_assert_ne!(role, POSTGRES_OID, "objects of postgres have no records");
     let mut protected = catalog.protected();
     protected.sort_by_key(|(object, _)| id_of(object.oid).or(object_of(object.oid)));
+
     let mut lines = Vec::new();
     for (object, protection) in protected.iter().filter(|(_, protection)| protection.mentions(role)) {
         let description = describe_object(catalog, object);
@@ -290,6 +305,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
                 columns.filter(|(number, _)| protection.columns.get(number).is_some_and(|acl| acl.mentions(role)));
             lines.extend(columns.map(|(_, column)| format!("privileges for column {column} of {description}")));
         }
+
         let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
         lines.extend(policies.map(|policy| format!("target of policy {} on {description}", policy.name)));
         for default in protection.defaults.iter().filter(|default| default.role == role || default.acl.mentions(role)) {
@@ -298,6 +314,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
             lines.push(format!("{how} {}", default.described(catalog.roles(), schema)));
         }
     }
+
     for database in catalog.databases().filter(|database| database.id != catalog.searched().database) {
         let records = catalog.protections().iter().filter(|((scope, _), _)| *scope == database.id);
         match records.filter(|(_, protection)| protection.mentions(role)).count() {

@@ -60,6 +60,7 @@ pub async fn run(
     let mut roles = (*before).clone();
     let mut notices = Vec::new();
     let admin = Administrator { catalog: &catalog };
+
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(admin, options)?;
@@ -93,13 +94,15 @@ pub async fn run(
         }
         RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
         RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
-            set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
+            set_system_setting(&catalog, &mut roles, name, value.as_deref())?;
+            "ALTER SYSTEM"
         }
         RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
             grant_on_namespaces(&catalog, &mut roles, *grants, *select, *update, namespaces, grantees)?
         }
         RoleStatement::SystemSetting { name, value } => {
-            return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
+            set_placement(pending, name, value.as_deref())?;
+            return Ok(("ALTER SYSTEM", notices));
         }
         RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
@@ -112,6 +115,7 @@ pub async fn run(
             "DROP ROLE"
         }
     };
+
     if roles != *before {
         notices.extend(check_superuser_can_login(&before, &roles)?);
         store_roles(pending, roles);
@@ -139,7 +143,9 @@ fn grant_initial_memberships(
             membership::grant(roles, [role, creator, creator], MembershipOptions { admin: None, inherit, set })?;
         }
     }
-    let (new, mut notices) = (vec![RoleName::Named(name.to_owned())], Vec::new());
+
+    let new = vec![RoleName::Named(name.to_owned())];
+    let mut notices = Vec::new();
     for (granted, members, is_admin) in
         [(&options.member_of, &new, None), (&new, &options.members, None), (&new, &options.admins, Some(true))]
     {
@@ -192,6 +198,7 @@ fn grant_on_namespaces(
     grantees: &[RoleName],
 ) -> SqlResult<&'static str> {
     deny_unless_superuser(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
+
     let all = &mut roles.namespace_grants;
     for namespace in namespaces {
         kv::space::keys::check_name(namespace).map_err(|reason| SqlError::new(SqlState::INVALID_NAME, reason))?;
@@ -200,9 +207,16 @@ fn grant_on_namespaces(
             let position = all.iter().position(|grant| grant.role == role && grant.namespace == *namespace);
             let new = || NamespaceGrant { namespace: namespace.clone(), role, select: false, update: false };
             let mut grant = position.map_or_else(new, |at| all.remove(at));
-            grant.select = if select { grants } else { grant.select };
-            grant.update = if update { grants } else { grant.update };
-            all.extend((grant.select || grant.update).then_some(grant));
+
+            if select {
+                grant.select = grants;
+            }
+            if update {
+                grant.update = grants;
+            }
+            if grant.select || grant.update {
+                all.push(grant);
+            }
         }
     }
     Ok(if grants { "GRANT" } else { "REVOKE" })
@@ -216,6 +230,7 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
+
     // Call `put_roles` directly. `store_roles` may generate a random secret, which would make simulations
     // nondeterministic.
     if roles.placement != pending.catalog.roles().placement {
@@ -267,15 +282,16 @@ fn check_attributes(
     verb: &str,
     counts: fn(bool) -> bool,
 ) -> SqlResult<()> {
-    let own = admin.catalog.roles().by_oid(admin.catalog.user()).cloned().unwrap_or_default();
+    let user = admin.catalog.roles().by_oid(admin.catalog.user()).cloned().unwrap_or_default();
     let attributes = [
         ("SUPERUSER", options.superuser, false),
-        ("CREATEDB", options.create_db, own.create_db),
-        ("REPLICATION", options.replication, own.replication),
-        ("BYPASSRLS", options.bypass_rls, own.bypass_rls),
+        ("CREATEDB", options.create_db, user.create_db),
+        ("REPLICATION", options.replication, user.replication),
+        ("BYPASSRLS", options.bypass_rls, user.bypass_rls),
     ];
+
     match attributes.into_iter().find(|(_, value, is_allowed)| value.is_some_and(counts) && !is_allowed) {
-        Some((name, ..)) if !own.superuser => {
+        Some((name, ..)) if !user.superuser => {
             let action = if verb == "create" { "create roles with" } else { "change" };
             let detail = format!("Only roles with the {name} attribute may {action} the {name} attribute.");
             Err(denied(format!("permission denied to {verb} role")).with_detail(detail))
@@ -318,12 +334,14 @@ fn set_session_default(
     let catalog = admin.catalog;
     let role = role.map(|role| role_to_alter(catalog, roles, role)).transpose()?.map(|role| role.oid);
     let database = database.map(|name| catalog.database(name)).transpose()?;
+
     match (role, &database) {
         (Some(role), _) if role == catalog.user() => {}
         (Some(role), _) => admin.check_controls(role, "alter")?,
         (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
         (None, None) => deny_unless_superuser(catalog, &[(true, "must be superuser to alter settings globally")])?,
     }
+
     let database = database.map(|database| database.id);
     if let Some(name) = name {
         deny_unless_superuser(
@@ -331,6 +349,7 @@ fn set_session_default(
             &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))],
         )?;
     }
+
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
     let is_meant = |default: &SettingDefault| {
         (default.role, default.database) == (role, database)
@@ -374,6 +393,7 @@ async fn create(
 ) -> SqlResult<()> {
     check_new_name(roles, name)?;
     roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
+
     let mut role =
         Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
     apply_options(&mut role, options, settings, notices)?;
@@ -392,6 +412,7 @@ fn apply_options(
     if options.has_sysid {
         notices.push(notice("SYSID can no longer be specified"));
     }
+
     for (requested, attribute) in [
         (options.superuser, &mut role.superuser),
         (options.inherit, &mut role.inherit),
@@ -403,6 +424,7 @@ fn apply_options(
     ] {
         *attribute = requested.unwrap_or(*attribute);
     }
+
     if let Some(limit) = options.connection_limit {
         if limit < -1 {
             let message = format!("invalid connection limit: {limit}");
@@ -414,6 +436,7 @@ fn apply_options(
         let until = text::parse_plain(&Text::from(until.as_str()), PgType::TimestampTz, settings.format)?;
         role.valid_until_us = if let Datum::TimestampTz(until) = until { Some(until) } else { None };
     }
+
     match &options.password {
         None => {}
         Some(Password::Removed) => role.verifier = None,
@@ -423,12 +446,15 @@ fn apply_options(
                 return Err(SqlError::new(SqlState("54000"), "encrypted password is too long")
                     .with_detail(format!("Encrypted passwords must be no longer than {MAX_VERIFIER_BYTES} bytes.")));
             }
-            notices.extend((settings.warns_of_md5 && role.has_md5_password()).then(md5_warning));
-            notices.extend(
-                role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")),
-            );
+            if settings.warns_of_md5 && role.has_md5_password() {
+                notices.push(md5_warning());
+            }
+            if role.verifier.is_none() {
+                notices.push(notice("empty string is not a valid password, clearing password"));
+            }
         }
     }
+
     if role.oid == POSTGRES_OID && !role.superuser {
         return Err(SqlError::unsupported("the role postgres without SUPERUSER"));
     }
@@ -469,11 +495,13 @@ fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> 
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
     }
+
     admin.check_controls(role.oid, "rename")?;
     if role.oid == POSTGRES_OID {
         return Err(SqlError::unsupported("another name for the role postgres"));
     }
     check_new_name(roles, to)?;
+
     let renamed = find_role_mut(roles, name)?;
     renamed.name = to.to_owned();
     let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
@@ -498,6 +526,7 @@ fn drop_role(
         notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
         return Ok(());
     };
+
     if let Some(user) = session_usage(catalog, oid) {
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
     }
@@ -506,11 +535,13 @@ fn drop_role(
         let message = format!("cannot drop role {name} because it is required by the database system");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
+
     let dependents = owner::dependents(catalog, oid);
     if !dependents.is_empty() {
         let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(dependents.join("\n")));
     }
+
     roles.all.retain(|role| role.oid != oid);
     roles.memberships.retain(|membership| membership.role != oid && membership.member != oid);
     roles.defaults.retain(|default| default.role != Some(oid));

@@ -50,6 +50,7 @@ pub fn described(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     }
+
     let name = choose_name(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
     for (child_column, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *child_column), (parent, *other))?;
@@ -57,10 +58,11 @@ pub fn described(
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
         check_generated_actions(clause)?;
-        columns.iter().try_for_each(|at| {
-            crate::table::column::check_not_virtual(&child.columns[*at], "foreign key constraints")
-        })?;
+        for at in &columns {
+            crate::table::column::check_not_virtual(&child.columns[*at], "foreign key constraints")?;
+        }
     }
+
     Ok(ForeignKeyDescriptor {
         id,
         name,
@@ -89,6 +91,7 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
     }
+
     let referenced = match parent.temporal_primary_key() {
         _ if !clause.referenced.is_empty() => column_positions(parent, &clause.referenced)?,
         Some(index) => parent.key_columns(index),
@@ -106,6 +109,7 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
     if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
         return invalid("foreign key referenced-columns list must not contain duplicates");
     }
+
     let index = match (parent.temporal_key_over(&referenced), clause.period) {
         (Some(index), true) if index.is_deferrable() => return Err(deferrable_key_error(parent, "unique constraint")),
         (Some(index), true) => index.id,
@@ -202,6 +206,7 @@ fn column_positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<
     if names.iter().any(|name| crate::table::column::is_system(name)) {
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys"));
     }
+
     let position = |name: &String| {
         let at = table.position(name).filter(|at| !table.columns[*at].hidden);
         at.ok_or_else(|| {
@@ -281,17 +286,19 @@ fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&Tab
     let collations = [child_column, other].map(|(table, at)| table.collation_of(&table.columns[at]));
     let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
     let merges_texts =
-        [child_column, other].iter().any(|column| column.collator.is_some_and(|own| !own.is_deterministic()));
+        [child_column, other].iter().any(|column| column.collator.is_some_and(|collator| !collator.is_deterministic()));
     if merges_texts && collations[0] != collations[1] && !collations.contains(&0) {
         let message = format!("foreign key constraint \"{name}\" cannot be implemented");
         return Err(SqlError::new(SqlState("42P21"), message)
             .with_detail("If either collation is nondeterministic, then both collations have to be the same."));
     }
+
     let [a, b] = [child_column, other].map(|column| column.column_type.pg_type);
     let [from, to] = [a, b].map(PgType::below_domains);
     if are_types_alike(from, to) || converts_exactly(from, to) {
         return Ok(());
     }
+
     let is_time = |pg_type: PgType| matches!(pg_type, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
     if (is_time(from) && is_time(to)) || pg::Builtin::cast(from.oid(), (to.oid(), -1), CastContext::Implicit).is_some()
     {
@@ -353,6 +360,7 @@ pub async fn inherit(
     if adopt(gateway, pending, partition, table, key, transaction).await? {
         return Ok(());
     }
+
     let columns =
         column_positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
     let name = if partition.has_constraint(&key.name) {
@@ -360,6 +368,7 @@ pub async fn inherit(
     } else {
         key.name.clone()
     };
+
     let copy = ForeignKeyDescriptor { id: gateway.new_ids(1).await?, name, columns, ..key.clone() };
     if copy.enforced && !copy.validated {
         validate::foreign_key(gateway, transaction, &pending.catalog, partition, &copy).await?;
@@ -378,9 +387,10 @@ pub(crate) async fn adopt(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<bool> {
     let is_free = |model: &ForeignKeyDescriptor, rivals: &[ForeignKeyDescriptor]| {
-        let copies = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, model));
+        let copies = partition.foreign_keys.iter().filter(|copy| copy.is_like(partition, table, model));
         copies.count() > rivals.iter().filter(|rival| rival.is_like(table, table, model)).count()
     };
+
     let earlier = table.foreign_keys.iter().take_while(|other| other.id != key.id).count();
     let opposite = ForeignKeyDescriptor { enforced: !key.enforced, ..key.clone() };
     let model = if is_free(key, &table.foreign_keys[..earlier]) {
@@ -390,17 +400,19 @@ pub(crate) async fn adopt(
     } else {
         return Ok(false);
     };
-    let alike = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, model));
-    let Some(own) = alike.min_by_key(|own| !own.validated) else { return Ok(false) };
-    if own.enforced != key.enforced {
+
+    let alike = partition.foreign_keys.iter().filter(|copy| copy.is_like(partition, table, model));
+    let Some(copy) = alike.min_by_key(|copy| !copy.validated) else { return Ok(false) };
+    if copy.enforced != key.enforced {
         let message = format!(
             "constraint \"{}\" enforceability conflicts with constraint \"{}\" on relation \"{}\"",
-            key.name, own.name, partition.name
+            key.name, copy.name, partition.name
         );
         return Err(SqlError::new(SqlState("42P17"), message));
     }
+
     if key.validated {
-        super::validate(gateway, pending, partition, &own.name, transaction).await?;
+        super::validate(gateway, pending, partition, &copy.name, transaction).await?;
     }
     Ok(true)
 }
@@ -440,24 +452,28 @@ pub(crate) async fn alter(
         }
         None => return Err(super::unknown_constraint_error(table, name)),
     };
+
     for member in catalog.with_partitions(table.id) {
         let mut new = next(member);
-        let alike = new.foreign_keys.iter_mut().filter(|own| own.is_like(member, table, key));
-        let Some(own) = alike.min_by_key(|own| own.name != name) else { continue };
-        own.deferral = change.deferral.unwrap_or(own.deferral);
-        if let Some(enforced) = change.enforced.filter(|enforced| *enforced != own.enforced) {
-            own.enforced = enforced;
-            own.validated = enforced;
+        let alike = new.foreign_keys.iter_mut().filter(|copy| copy.is_like(member, table, key));
+        let Some(copy) = alike.min_by_key(|copy| copy.name != name) else { continue };
+        copy.deferral = change.deferral.unwrap_or(copy.deferral);
+        if let Some(enforced) = change.enforced.filter(|enforced| *enforced != copy.enforced) {
+            copy.enforced = enforced;
+            copy.validated = enforced;
             if enforced {
-                validate::foreign_key(gateway, transaction, &catalog, member, own).await?;
+                validate::foreign_key(gateway, transaction, &catalog, member, copy).await?;
             }
         }
         pending.put(Arc::new(new));
     }
+
     // A new version of the referenced tables makes their writers plan again.
-    for parent in catalog.with_partitions(key.parent).into_iter().filter(|_| change.enforced.is_some()) {
-        let new = next(pending.catalog.by_id(parent.id).unwrap_or(parent));
-        pending.put(Arc::new(new));
+    if change.enforced.is_some() {
+        for parent in catalog.with_partitions(key.parent) {
+            let new = next(pending.catalog.by_id(parent.id).unwrap_or(parent));
+            pending.put(Arc::new(new));
+        }
     }
     Ok(())
 }
@@ -472,6 +488,7 @@ async fn validate_and_store(
     if key.validated {
         validate::foreign_key(gateway, transaction, &pending.catalog, child, &key).await?;
     }
+
     let mut new = next(child);
     if key.parent == child.id && !new.family.referrers.contains(&child.id) {
         new.family.referrers.push(child.id);
@@ -487,9 +504,10 @@ async fn validate_and_store(
 pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-    let (removed, remaining) = new.foreign_keys.into_iter().partition(|key| removed_ids.contains(&key.id));
+    let (removed, remaining): (Vec<_>, Vec<_>) =
+        new.foreign_keys.into_iter().partition(|key| removed_ids.contains(&key.id));
     new.foreign_keys = remaining;
-    let removed: Vec<ForeignKeyDescriptor> = removed;
+
     let parents: BTreeSet<u32> = removed.iter().map(|key| key.parent).collect();
     let lost = |parent: &u32| !new.foreign_keys.iter().any(|key| key.parent == *parent);
     let lost: Vec<u32> = parents.into_iter().filter(lost).collect();
@@ -497,6 +515,7 @@ pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
         new.family.referrers.retain(|referrer| *referrer != child);
     }
     pending.put(Arc::new(new));
+
     for parent in lost.into_iter().filter(|parent| *parent != child) {
         let Some(table) = pending.catalog.by_id(parent) else { continue };
         let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
@@ -525,6 +544,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
                 referrers.push(child.id);
             }
         }
+
         if referrers != table.family.referrers {
             let mut new = next(table);
             new.family.referrers = referrers;
@@ -547,6 +567,7 @@ pub async fn check_retyped(
         let mut keys = catalog.keys_on(table);
         keys.retain(|(_, key)| key.parent == table.id && key.referenced.contains(&at));
         keys.extend(table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| (table, key)));
+
         for (child, key) in keys {
             let Some(parent) = catalog.by_id(key.parent) else { continue };
             for (child_column, other) in key.columns.iter().zip(&key.referenced) {

@@ -65,6 +65,7 @@ pub(crate) fn merge_declared(
             return Err(unknown_column_error(&create.name.name, name));
         }
     }
+
     let declared = declared(create)?;
     let mut names = Vec::from_iter(declared.values().filter_map(|clause| clause.name.clone()));
     for column in columns {
@@ -111,8 +112,8 @@ pub(crate) fn annotate(table: &mut TableDescriptor, at: usize, clause: &NotNullC
 /// Sets whether the table with this id defines the constraints on these columns itself, if it has them.
 pub(crate) fn mark_local(pending: &mut PendingDdl, id: u32, columns: &[&str], is_local: bool) -> SqlResult<()> {
     let table = current_table(pending, id)?;
-    let found = columns.iter().filter_map(|column| table.not_null_on(column));
-    let changed = Vec::from_iter(found.filter(|constraint| constraint.is_marked_local != is_local));
+    let constraints = columns.iter().filter_map(|column| table.not_null_on(column));
+    let changed = Vec::from_iter(constraints.filter(|constraint| constraint.is_marked_local != is_local));
     if !changed.is_empty() {
         update_descriptor(pending, &table, |new| {
             for constraint in changed {
@@ -129,14 +130,16 @@ pub(crate) fn check_can_inherit(child: &TableDescriptor, parent: &TableDescripto
     for inherited in parent.not_nulls().filter(|constraint| !constraint.no_inherit) {
         let column = &parent.columns[inherited.at].name;
         let table = &child.name;
-        let Some(own) = child.not_null_on(column) else {
+        let Some(child_constraint) = child.not_null_on(column) else {
             let message = format!("column \"{column}\" in child table \"{table}\" must be marked NOT NULL");
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
         };
-        if own.no_inherit || (own.not_valid && !inherited.not_valid) {
-            let kind = if own.no_inherit { "non-inherited" } else { "NOT VALID" };
-            let message =
-                format!("constraint \"{}\" conflicts with {kind} constraint on child table \"{table}\"", own.name);
+        if child_constraint.no_inherit || (child_constraint.not_valid && !inherited.not_valid) {
+            let kind = if child_constraint.no_inherit { "non-inherited" } else { "NOT VALID" };
+            let message = format!(
+                "constraint \"{}\" conflicts with {kind} constraint on child table \"{table}\"",
+                child_constraint.name
+            );
             return Err(SqlError::new(SqlState("42P17"), message));
         }
     }
@@ -219,6 +222,7 @@ async fn add(
         return Err(partitioned_no_inherit_error());
     }
     check_compatible(table, column, clause.no_inherit, !not_valid)?;
+
     if let Some(existing) = table.not_null(at) {
         if let Some(name) = clause.name.as_ref().filter(|name| *name != existing.name) {
             let message = format!(
@@ -230,10 +234,12 @@ async fn add(
         }
         return mark_local(pending, table.id, &[column], true);
     }
+
     if scope.only && !clause.no_inherit && !table.family.children.is_empty() {
         return Err(invalid_definition_error("constraint must be added to child tables too".to_owned())
             .with_hint("Do not specify the ONLY keyword."));
     }
+
     let before = Arc::clone(&pending.catalog);
     create(scope, pending, table, at, clause, not_valid).await?;
     pass_down(scope, pending, &before, table.id, column).await
@@ -274,6 +280,7 @@ pub(crate) async fn pass_down(
 ) -> SqlResult<()> {
     let parent = current_table(pending, id)?;
     let Some(inherited) = parent.not_null_on(column).filter(|constraint| !constraint.no_inherit) else { return Ok(()) };
+
     for old in before.descendants(id).into_iter().skip(1) {
         let heir = current_table(pending, old.id)?;
         check_compatible(&heir, column, false, !inherited.not_valid)?;
@@ -302,6 +309,7 @@ async fn set(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, co
             format!("cannot change NO INHERIT status of NOT NULL constraint \"{name}\" on relation \"{table}\"");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+
     validate_all(scope, pending, table, column).await?;
 
     mark_local(pending, table.id, &[column], true)
@@ -310,11 +318,14 @@ async fn set(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, co
 /// Validates the constraint on a column, and those that inherit from it. Fails with 23502 if a row has NULL.
 async fn validate_all(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, column: &str) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let Some(own) = table.not_null_on(column).filter(|constraint| constraint.not_valid) else { return Ok(()) };
-    let members = if own.no_inherit { vec![table] } else { catalog.descendants(table.id) };
+    let Some(root_constraint) = table.not_null_on(column).filter(|constraint| constraint.not_valid) else {
+        return Ok(());
+    };
+    let members = if root_constraint.no_inherit { vec![table] } else { catalog.descendants(table.id) };
     if scope.only && members.len() > 1 {
         return Err(invalid_definition_error("constraint must be validated on child tables too".to_owned()));
     }
+
     for member in members {
         if let Some(constraint) = member.not_null_on(column).filter(|constraint| constraint.not_valid) {
             validate::not_null(scope.gateway, scope.transaction, member, constraint.at).await?;
@@ -339,10 +350,12 @@ pub(crate) async fn add_for_primary_key(
         }
         other => other.primary_key_columns(),
     };
+
     // Adding the key reports a second primary key and an unknown column.
     if table.has_primary_key() || columns.iter().any(|column| table.place_of(column).is_err()) {
         return Ok(());
     }
+
     for column in columns {
         let before = Arc::clone(&pending.catalog);
         let table = current_table(pending, table.id)?;
@@ -350,14 +363,18 @@ pub(crate) async fn add_for_primary_key(
         if table.not_null_on(column).is_some() {
             continue;
         }
+
         let heirs = before.descendants(table.id);
         if let Some(heir) = heirs.iter().skip(1).find(|heir| scope.only && heir.not_null_on(column).is_none()) {
             let message = format!("column \"{column}\" of table \"{}\" is not marked NOT NULL", heir.name);
             return Err(invalid_definition_error(message));
         }
         if scope.only {
-            heirs.iter().skip(1).try_for_each(|heir| check_key_column(heir, column))?;
+            for heir in heirs.iter().skip(1) {
+                check_key_column(heir, column)?;
+            }
         }
+
         let at = table.place_of(column)?;
         create(scope, pending, &table, at, &NotNullClause::default(), false).await?;
         pass_down(scope, pending, &before, table.id, column).await?;
@@ -392,10 +409,11 @@ fn remove(
             format!("column \"{column}\" of relation \"{name}\" is an identity column"),
         ));
     }
+
     update_descriptor(pending, table, |new| new.drop_not_null(constraint.at));
     for id in table.family.children.iter().filter(|_| !constraint.no_inherit) {
         let child = current_table(pending, *id)?;
-        let is_only_inherited = child.not_null_on(column).is_some_and(|own| !own.is_marked_local);
+        let is_only_inherited = child.not_null_on(column).is_some_and(|constraint| !constraint.is_marked_local);
         if !only && is_only_inherited && pending.catalog.parents_with_not_null(&child, column) == 0 {
             remove(pending, &child, column, false, identity_state)?;
         }
@@ -412,7 +430,9 @@ async fn set_inheritance(
     no_inherit: bool,
 ) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
-    let Some(constraint) = table.not_null_on(column).filter(|own| own.no_inherit != no_inherit) else { return Ok(()) };
+    let Some(constraint) = table.not_null_on(column).filter(|constraint| constraint.no_inherit != no_inherit) else {
+        return Ok(());
+    };
     if table.family.partitioned_by.is_some() {
         return Err(partitioned_no_inherit_error());
     }
@@ -421,12 +441,15 @@ async fn set_inheritance(
             format!("cannot alter inherited constraint \"{}\" on relation \"{}\"", constraint.name, table.name);
         return Err(wrong_state_error(message));
     }
+
     let id = table.columns[constraint.at].id;
     update_descriptor(pending, table, |new| {
         new.annotate(AnnotationKind::NotNullNoInherit, id, no_inherit.then(String::new))
     });
-    for child in table.family.children.iter().filter(|_| no_inherit) {
-        mark_local(pending, *child, &[column], true)?;
+    if no_inherit {
+        for child in &table.family.children {
+            mark_local(pending, *child, &[column], true)?;
+        }
     }
     pass_down(scope, pending, &before, table.id, column).await
 }

@@ -43,6 +43,7 @@ pub async fn run(
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_can_set_role(owner)?;
             check_name_unused(&pending.catalog, name)?;
+
             let template = self::template(all, template.as_deref())?;
             let locale = locale.applied_to(all.database_locale(template.id))?;
             check_locale(all, &template, &locale)?;
@@ -50,6 +51,7 @@ pub async fn run(
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
             }
+
             let id = gateway.new_ids(1).await?;
             pending.put_object(Arc::new(ObjectDescriptor {
                 id,
@@ -66,6 +68,7 @@ pub async fn run(
                 properties: None,
                 extension: None,
             }));
+
             pending.protect(
                 &Securable::database(&pending.catalog.database(name)?),
                 Protection { owner, ..Protection::default() },
@@ -120,15 +123,19 @@ fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
 
 /// Sets whether a database is a template. Fails with 0A000 for a change of a built-in database.
 fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: bool) -> SqlResult<()> {
-    if database.is_template != is_template {
-        let built_in = || SqlError::unsupported(format!("a change of IS_TEMPLATE of the database {}", database.name));
-        let object =
-            pending.catalog.object(database.id).filter(|_| !database.is_fixed()).cloned().ok_or_else(built_in)?;
-        let mut new = ObjectDescriptor { version: object.version + 1, ..(*object).clone() };
-        new.others.retain(|mark| mark != catalog::database::IS_TEMPLATE);
-        new.others.extend(is_template.then(|| catalog::database::IS_TEMPLATE.to_owned()));
-        pending.put_object(Arc::new(new));
+    if database.is_template == is_template {
+        return Ok(());
     }
+
+    let built_in = || SqlError::unsupported(format!("a change of IS_TEMPLATE of the database {}", database.name));
+    let object = pending.catalog.object(database.id).filter(|_| !database.is_fixed()).cloned().ok_or_else(built_in)?;
+
+    let mut new = ObjectDescriptor { version: object.version + 1, ..(*object).clone() };
+    new.others.retain(|mark| mark != catalog::database::IS_TEMPLATE);
+    if is_template {
+        new.others.push(catalog::database::IS_TEMPLATE.to_owned());
+    }
+    pending.put_object(Arc::new(new));
     Ok(())
 }
 
@@ -169,6 +176,7 @@ fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLoc
     if is_empty || locale.collation()? == inherited.collation()? {
         return Ok(());
     }
+
     let (setting_name, new, old) = match (&locale.of_provider, &inherited.of_provider) {
         (Some(new), Some(old)) if new.provider == old.provider => ("ICU locale", &*new.locale, &*old.locale),
         (None, None) if locale.collate == inherited.collate => ("LC_CTYPE", &*locale.ctype, &*inherited.ctype),
@@ -204,12 +212,14 @@ fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
         changes.garbage.push(table.storage_id);
         changes.dropped.push(Arc::clone(table));
     }
+
     for sequence in database_catalog.sequences() {
         changes.ended_values.push(sequence.value_id);
         changes.dropped_sequences.push(sequence.id);
     }
     let objects = database_catalog.objects().filter(|object| object.kind != ObjectKind::Database);
     changes.dropped_objects.extend(objects.map(|object| object.id));
+
     pending.drop_object(database);
     limit_connections(pending, database, Some(-1));
     set_comment(pending, database, "");

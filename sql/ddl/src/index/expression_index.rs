@@ -39,11 +39,13 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
             !column_type.is_opaque() || has_column_keys || pg::types::is_of_extension(column_type.pg_type.oid())
         })
     };
+
     // The operator classes for patterns keep the order of bytes, which is not that of a collated column's keys.
     let is_reordered = |key: &analyzer::ddl::IndexKey| {
         let is_collated = key.column().and_then(|name| table.columns[table.position(name)?].collator).is_some();
         is_collated && key.class.as_ref().is_some_and(|class| class.name.ends_with("_pattern_ops"))
     };
+
     create.predicate.is_some()
         || create.keys.iter().any(is_reordered)
         || create.method != "btree"
@@ -55,6 +57,7 @@ pub(crate) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> 
     let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|object| pg::extensions::named(&object.name));
     let is_added = installed.flat_map(|extension| extension.methods).any(|(name, _)| *name == method);
+
     if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
         let message = format!("access method \"{method}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
@@ -98,12 +101,11 @@ fn immutable_result_type(
     part: &str,
 ) -> SqlResult<catalog::types::ColumnType> {
     crate::table::column::check_reads_no_virtual(table, text, "indexes")?;
-    match Expression::described(text, table, catalog)? {
-        (column_type, false) => Ok(column_type),
-        (_, true) => {
-            Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")))
-        }
+    let (column_type, is_mutable) = Expression::described(text, table, catalog)?;
+    if is_mutable {
+        return Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")));
     }
+    Ok(column_type)
 }
 
 /// Rechecks a table's expression and partial indexes after a column's type has changed, and updates their key types.
@@ -111,8 +113,11 @@ pub(crate) fn update_key_types(catalog: &CatalogSnapshot, table: &mut TableDescr
     let mut catalog = catalog.clone();
     let bare = table.without_expressions();
     catalog.put(bare.clone().into());
+
     for index in &mut table.expression_indexes {
-        index.predicate.as_deref().map(|text| immutable_result_type(&catalog, &bare, text, "predicate")).transpose()?;
+        if let Some(text) = &index.predicate {
+            immutable_result_type(&catalog, &bare, text, "predicate")?;
+        }
         for key in &mut index.keys {
             key.column_type = immutable_result_type(&catalog, &bare, &key.expr, "expression")?;
         }
@@ -130,6 +135,7 @@ fn build_descriptor(
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_result_type(catalog, table, text, part);
+
     let mut keys = Vec::new();
     let mut parts = Vec::new();
     for key in &create.keys {
@@ -147,11 +153,13 @@ fn build_descriptor(
                 key.expr.text.clone()
             }
         };
+
         let column_type = immutable(&text, "expression")?;
         if column_type.pg_type.oid() == pg::oid::RECORD {
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
+
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
         let pg_type = column_type.pg_type;
@@ -159,12 +167,16 @@ fn build_descriptor(
         let order = KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key };
         keys.push(IndexExpression { expr: text, column_type, order });
     }
+
     for name in &create.included {
         crate::table::column::check_not_virtual(&table.columns[table.place_of(name)?], "indexes")?;
         index::push_name_part(&mut parts, name);
     }
     let predicate = create.predicate.clone();
-    predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
+    if let Some(text) = &predicate {
+        immutable(text, "predicate")?;
+    }
+
     let name = create.name.clone().unwrap_or_else(|| {
         let (columns, label) = match create.temporal_key() {
             Some(TemporalKey::Primary) => (String::new(), "pkey"),
@@ -172,6 +184,7 @@ fn build_descriptor(
         };
         catalog.free_name(&table.schema, [&table.name, &columns], label, &[])
     });
+
     let definition = create.definition(&name, &RelationName::qualified(&table.schema, &table.name));
     let nulls_distinct = !create.nulls_not_distinct;
     let unique = create.unique;
@@ -229,6 +242,7 @@ fn has_class_terms(create: &CreateIndex, index: &ExpressionIndex) -> bool {
     let has_cube = index.keys.iter().any(|key| pg::eval::class_terms::is_cube(key.column_type.pg_type.oid()));
     let has_shape =
         index.keys.iter().any(|key| pg::spatial_index::SpatialKey::of(key.column_type.pg_type.oid(), -1).is_some());
+
     let is_useful = ((has_range_or_path || has_cube || has_shape)
         && matches!(create.method.as_str(), "gist" | "spgist"))
         || create
@@ -254,18 +268,21 @@ pub async fn create(
         let bound = pending.bind(table, Clause { at, ..Clause::new(place) }, text)?;
         crate::access::authorize::index_expression(&pending.catalog, table, &bound).map(|()| bound)
     };
+
     bound.predicate =
         create.predicate.as_deref().map(|text| bind(Place::IndexPredicate, text, create.predicate_at)).transpose()?;
     for key in bound.keys.iter_mut().filter(|key| key.column().is_none()) {
         key.expr = analyzer::ddl::Expression::parse(&bind(Place::IndexExpression, &key.expr.text, key.expr.at)?)?;
     }
     crate::constraint::exclusion::resolve_operators(&pending.catalog, table, &mut bound)?;
+
     let create = &bound;
     let mut on_expressions = ExpressionIndex { id, ..build_descriptor(&pending.catalog, table, create)? };
     if has_class_terms(create, &on_expressions) {
         on_expressions.entries = IndexEntryKind::ClassTerms;
     }
     check_vector(&on_expressions)?;
+
     let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
     let codec = IndexCodec::of_expressions(&calling, &on_expressions);
     if on_expressions.exclusion.is_some() {
@@ -273,6 +290,7 @@ pub async fn create(
     } else if !on_expressions.unique && codec.definition().is_none() {
         on_expressions.entries = IndexEntryKind::None;
     }
+
     let mut new = crate::constraint::foreign_key::next(&calling);
     new.expression_indexes.push(on_expressions.clone());
 
@@ -293,6 +311,7 @@ pub async fn create(
         wait_for_vector_graphs(gateway, &codec, transaction).await?;
         return Ok(None);
     }
+
     pending.put(Arc::new(new));
     let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", on_expressions.name);
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))

@@ -32,7 +32,7 @@ use crate::{
 
 /// Renews the indexes of the table `id` and of its descendants that read a column whose type `actions` have changed.
 pub(crate) async fn run(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     id: u32,
     actions: &[AlterAction],
@@ -41,6 +41,7 @@ pub(crate) async fn run(
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => Some(name.as_str()),
         _ => None,
     }));
+
     let before = Arc::clone(&pending.catalog);
     let mut roots = Vec::new();
     let members = before.descendants(id);
@@ -56,6 +57,7 @@ pub(crate) async fn run(
             }
         }
     }
+
     for (root, above) in roots.iter().copied() {
         let mut dropped = Vec::new();
         for (partition, index_id) in index_tree(&before, root, above).into_iter().skip(1) {
@@ -65,10 +67,17 @@ pub(crate) async fn run(
             }
         }
     }
+
     for (root, above) in roots.iter().copied() {
-        recreate_on_partitions(place, pending, root.id, above).await?;
+        recreate_on_partitions(scope, pending, root.id, above).await?;
     }
-    members.into_iter().filter(|_| !roots.is_empty()).try_for_each(|table| object::follow(pending, table))
+
+    if !roots.is_empty() {
+        for table in members {
+            object::follow(pending, table)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the index `id` reads one of these columns.
@@ -112,10 +121,14 @@ fn reset_partition_index(
     let catalog = Arc::clone(&pending.catalog);
     let table = current_table(pending, partition)?;
     let Some(name) = find_index(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
+
     let oid = oids::index(&table, index_id);
     for subject in [oid, oids::key_constraint(&table, index_id)] {
-        comments(&catalog, &table, subject).into_iter().for_each(|id| pending.drop_object(id));
+        for id in comments(&catalog, &table, subject) {
+            pending.drop_object(id);
+        }
     }
+
     let is_needed = |(id, index_id): (u32, u32)| {
         let is_referenced =
             |table: &Table| catalog.keys_on(table).iter().any(|(_, key)| (key.parent, key.index) == (id, index_id));
@@ -132,6 +145,7 @@ fn reset_partition_index(
         }
         return Ok(true);
     }
+
     let parameters =
         |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
     update_descriptor(pending, &table, |new| {
@@ -145,14 +159,16 @@ fn reset_partition_index(
             }
         }
     });
+
     // No name in SQL has a NUL, so the placeholder is free.
     let table = current_table(pending, partition)?;
-    alter::rename_relation(pending, &table, &name, &format!("\0{oid}")).map(|()| false)
+    alter::rename_relation(pending, &table, &name, &format!("\0{oid}"))?;
+    Ok(false)
 }
 
 /// Gives each partition below `parent` a copy of the index `above`, or a generated name for the one that it has kept.
 fn recreate_on_partitions<'a>(
-    place: DdlScope<'a>,
+    scope: DdlScope<'a>,
     pending: &'a mut PendingDdl,
     parent: u32,
     above: u32,
@@ -164,7 +180,7 @@ fn recreate_on_partitions<'a>(
             let index_id = match rename_copy(pending, &table, &parent, above)? {
                 Some(index_id) => index_id,
                 None => {
-                    let index_id = Box::pin(clone_parent_index(place, pending, &table, &parent, above)).await?;
+                    let index_id = Box::pin(clone_parent_index(scope, pending, &table, &parent, above)).await?;
                     check_keys(pending, id)?;
                     let table = current_table(pending, id)?;
                     add_link(pending, &table, IndexLink { own: index_id, above }, true);
@@ -173,6 +189,7 @@ fn recreate_on_partitions<'a>(
             };
             recreate_on_partitions(place, pending, id, index_id).await?;
         }
+
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
             let parent = current_table(pending, parent.id)?;
             set_incomplete(pending, &parent, above, false);

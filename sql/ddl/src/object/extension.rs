@@ -110,6 +110,7 @@ async fn create_required(
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message)
             .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
     }
+
     let first = CreateExtension { name: required.to_owned(), version: None, ..create.clone() };
     create_boxed(gateway, pending, &first, session_snapshot).await?;
     Ok(notice(SqlState::SUCCESS, format!("installing required extension \"{required}\"")))
@@ -134,12 +135,12 @@ async fn create(
     let name = &create.name;
     if name == LANGUAGE || pending.catalog.extension(name).is_some() {
         let message = format!("extension \"{name}\" already exists");
-        return if create.if_not_exists {
-            Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))])
-        } else {
-            Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
-        };
+        if !create.if_not_exists {
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        return Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]);
     }
+
     let schema = target_schema(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
@@ -148,15 +149,18 @@ async fn create(
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known_names.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
+
     // Check the user's CREATE privilege on the schema here. The usual check of new objects does not cover an
     // extension's, because they belong to `postgres`.
     if schema != PUBLIC_SCHEMA {
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }
+
     let mut notices = Vec::new();
     if let Some(required) = extension.requires.filter(|required| pending.catalog.extension(required).is_none()) {
         notices.push(create_required(gateway, pending, (create, required), session_snapshot).await?);
     }
+
     let statements = extension.statements()?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
@@ -188,6 +192,7 @@ async fn update(
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = find_installed(&pending.catalog, name)?;
     check_version(extension, version)?;
+
     let mut missing = extension.statements()?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =
@@ -197,6 +202,7 @@ async fn update(
         let message = format!("version \"{}\" of extension \"{name}\" is already installed", extension.version);
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
+
     let first_id = gateway.new_ids(missing.len() as u32).await?;
     add_members(pending, &object, first_id, &missing)?;
     // The new version makes concurrent updates of the extension conflict.
@@ -220,9 +226,12 @@ fn add_members(
     if statements.is_empty() {
         return Ok(());
     }
-    let required = pg::extensions::named(&extension.name).and_then(|known| pending.catalog.extension(known.requires?));
+
+    let required =
+        pg::extensions::named(&extension.name).and_then(|script| pending.catalog.extension(script.requires?));
     let mut schemas = vec![extension.schema.clone()];
     schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
+
     let mut catalog = CatalogSnapshot::clone(&pending.catalog);
     let mut created = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
@@ -239,6 +248,7 @@ fn add_members(
         };
         let definition = with_current(&shared, || define::load(&shared, &script))?;
         check_names_unused(&*shared, &definition)?;
+
         let with_member = super::overlay(&shared, [&definition]);
         let pg::Object { kind, name, objects, others, .. } =
             super::stored_form(&definition, &with_member, &with_member)?.object;
@@ -259,6 +269,7 @@ fn add_members(
         catalog.put_object(Arc::new(member.clone()));
         created.push(member);
     }
+
     let views =
         Vec::from_iter(created.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
     pending.put_objects(created.into_iter().map(Arc::new));

@@ -70,13 +70,14 @@ pub async fn run(
     if let Some(statement) = pg::extensions::Statement::of(parsed)? {
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
+
     operator_class::authorize(&pending.catalog, parsed.node())?;
     // An operator class may come with a new family.
     let id = gateway.new_ids(1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
     if let Some((commented, text)) = analyzer::ddl::comment::CommentTarget::of(parsed)
-        && let Some(found) = comment::find(&pending.catalog, &commented)?
+        && let Some(target) = comment::find(&pending.catalog, &commented)?
     {
-        return comment::put(pending, id, found, text).map(|()| Vec::new());
+        return comment::put(pending, id, target, text).map(|()| Vec::new());
     }
     apply(pending, parsed, id, session_snapshot)
 }
@@ -102,6 +103,7 @@ pub(crate) fn apply(
     let sql = parsed.source().0;
     let outcome = with_current(&old, || define::run(&old, session, parsed, id));
     let define::Outcome { definitions, mut notices } = outcome.map_err(|error| SqlError::located(error, sql))?;
+
     let new = overlay(&old, &definitions);
     let mut objects = Vec::new();
     for definition in &definitions {
@@ -111,6 +113,7 @@ pub(crate) fn apply(
             let warnings = executor::routine::validate(function, sql, &new, session);
             notices.extend(warnings.map_err(|error| SqlError::located(error, sql))?);
         }
+
         let stored = stored_form(definition, if parsed.renames() { &old } else { &new }, &new)?;
         authorize::definition(&before, definition, &stored.object)?;
         objects.push(match before.object(definition.id) {
@@ -118,6 +121,7 @@ pub(crate) fn apply(
             None => created(&before, definition.id, stored, session)?,
         });
     }
+
     match (&objects[..], definitions.first().and_then(Definition::first::<Schema>)) {
         ([object], Some(_)) if parsed.renames() => schema::rename(pending, object, &new)?,
         (_, Some(schema)) if schema.name == PUBLIC_SCHEMA => restore_public_schema(pending),
@@ -126,6 +130,7 @@ pub(crate) fn apply(
             settle(pending, &before, &definitions, parsed, session)?;
         }
     }
+
     let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
         Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
         None => notice(message),
@@ -204,18 +209,22 @@ fn settle(
         let old = before.definition_of(definition.id)?;
         check_apart(&pending.catalog, id)?;
         stored_type::check_attributes(before, &old, definition, parsed)?;
-        reshaped.extend((parsed.renames() || columns(&old) != columns(definition)).then_some(id));
+
+        if parsed.renames() || columns(&old) != columns(definition) {
+            reshaped.push(id);
+        }
         // The labels of a type that this transaction has created are usable at once, as a rollback drops the type too.
         if !pending.created_objects.contains(&id) {
             let labels = |definition: &Definition| {
                 let labels = definition.all::<Type>().filter_map(|row| row.labels()).flatten();
                 BTreeSet::from_iter(labels.map(|label| label.oid))
             };
-            labels(definition)
-                .difference(&labels(&old))
-                .for_each(|oid| catalog::user_types::add_uncommitted_label(*oid));
+            for oid in labels(definition).difference(&labels(&old)) {
+                catalog::user_types::add_uncommitted_label(*oid);
+            }
         }
     }
+
     // A constant of another type, such as a row, may hold a label or the attributes of a changed type.
     Dependents::of(before, catalog::dependency::with_users(reshaped, before)).follow(pending, before)?;
     for definition in definitions {
@@ -229,6 +238,7 @@ fn settle(
             support::check(&pending.catalog, definition, session)?;
         }
     }
+
     let is_class = |id: &u32| pending.catalog.object(*id).is_some_and(|object| object.kind.is_class_or_family());
     operator_class::check_partition_keys(
         &pending.catalog,
@@ -256,6 +266,7 @@ pub(crate) fn remove_parts(
         };
         changed.extend(definitions.into_iter().map(|definition| (definition.id, definition)));
     }
+
     for definition in changed.values() {
         match before.object(definition.id).filter(|object| object.extension.is_none()) {
             Some(object) if definition.rows.is_empty() => pending.drop_object(object.id),
@@ -295,6 +306,7 @@ pub(crate) fn notice(error: pg::Error) -> SqlError {
     let severity = if error.is_notice() { Severity::Notice } else { Severity::Warning };
     let detail = error.detail().map(ToOwned::to_owned);
     let hint = error.hint().map(ToOwned::to_owned);
+
     let sql_error = SqlError::from(error);
     let mut notice = SqlError::notice(severity, sql_error.sqlstate, sql_error.message.clone());
     if let Some(detail) = detail {

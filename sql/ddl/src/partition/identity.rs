@@ -93,13 +93,15 @@ fn copy(pending: &mut PendingDdl, column: &ColumnDescriptor, first: u32) -> SqlR
     let catalog = std::sync::Arc::clone(&pending.catalog);
     for member in catalog.descendants(first) {
         let at = member.place_of(&column.name)?;
-        let own = &member.columns[at];
-        if sequence_owner(&catalog, own) != Some(member.id) && own.identity.or(column.identity).is_some() {
+        let member_column = &member.columns[at];
+        if sequence_owner(&catalog, member_column) != Some(member.id)
+            && member_column.identity.or(column.identity).is_some()
+        {
             update_descriptor(pending, member, |new| {
-                let own = &mut new.columns[at];
-                own.identity = column.identity;
-                own.sequence = column.sequence;
-                own.default = None;
+                let member_column = &mut new.columns[at];
+                member_column.identity = column.identity;
+                member_column.sequence = column.sequence;
+                member_column.default = None;
             });
         }
     }

@@ -50,7 +50,7 @@ fn notice(message: String) -> SqlError {
 
 /// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
 pub async fn create(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     create: &CreateTable,
     merges: &mut Vec<SqlError>,
@@ -58,6 +58,7 @@ pub async fn create(
     if create.partition_key.is_some() && create.bound.is_none() && !create.parents.is_empty() {
         return Err(SqlError::new(SqlState("42P17"), "cannot create partitioned table as inheritance child"));
     }
+
     let create = &*crate::table::typed_table::with_type_columns(create, &pending.catalog)?;
     let schema = create_table::target_schema(&pending.catalog, create)?;
     let name = RelationName::qualified(&schema, &create.name.name);
@@ -65,22 +66,26 @@ pub async fn create(
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
     create_table::check_width(create)?;
+
     let (mut all, of_checks) = merge_inherited(&pending.catalog, create, &name, &parents, merges)?;
     not_null::merge_declared(create, &parents, &mut all.columns)?;
     // A foreign key with PERIOD may reference a key of the new table, which gets such keys last.
     let has_period = |constraint: &mut Constraint| constraint.foreign_key().is_some_and(|key| key.period);
     let period_keys = Vec::from_iter(all.constraints.extract_if(.., has_period));
+
     let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
-    if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
+    if let Some(exists) = create_table::create(scope.gateway, pending, &whole).await? {
         merges.clear();
         return Ok(vec![exists]);
     }
+
     inherited_constraints::check_between_parents(&pending.catalog, &parents, &create.columns)?;
     let unknown = || SqlError::internal(format!("table {name} was not made"));
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
     if let Some(by) = &create.partition_key {
         table = key::set(pending, &table, by, create.positions.partition_key)?;
     }
+
     if !parents.is_empty() {
         inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
         merges.extend(of_checks);
@@ -90,32 +95,34 @@ pub async fn create(
             table = inheritance::keep_local(pending, &table, &columns, &checks);
         }
         let bound = create.bound.as_deref().map(|text| (text, create.positions.bound));
-        Box::pin(attach_to_parents(place, pending, &table, true, &parents, bound)).await?;
+        Box::pin(attach_to_parents(scope, pending, &table, true, &parents, bound)).await?;
         not_null::mark_local(pending, table.id, &Vec::from_iter(not_null::declared(create)?.into_keys()), true)?;
     }
+
     let declared = (table.id, &whole.constraints[..]);
-    Box::pin(crate::constraint::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
-    let notices = Box::pin(create_indexes(place, pending, &all.indexes)).await?;
+    Box::pin(crate::constraint::exclusion::add_declared(scope.gateway, pending, declared, scope.transaction)).await?;
+    let notices = Box::pin(create_indexes(scope, pending, &all.indexes)).await?;
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
-        let occasion = partition_index::IndexCloneReason::NewPartition;
-        Box::pin(partition_index::inherit_indexes(place, pending, table.id, parent.id, occasion)).await?;
+        let reason = partition_index::IndexCloneReason::NewPartition;
+        Box::pin(partition_index::inherit_indexes(scope, pending, table.id, parent.id, reason)).await?;
         identity::inherit(pending, parent, table.id)?;
     }
+
     for constraint in &period_keys {
         let table = partition_index::current_table(pending, table.id)?;
-        Box::pin(crate::constraint::add(place.gateway, pending, &table, constraint, false, place.transaction)).await?;
+        Box::pin(crate::constraint::add(scope.gateway, pending, &table, constraint, false, scope.transaction)).await?;
     }
     Ok(notices)
 }
 
 async fn create_indexes(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     statements: &[CreateIndex],
 ) -> SqlResult<Vec<SqlError>> {
     let mut notices = Vec::new();
     for create in statements {
-        notices.extend(index::create(place.gateway, pending, create, place.transaction).await?);
+        notices.extend(index::create(scope.gateway, pending, create, scope.transaction).await?);
     }
     Ok(notices)
 }
@@ -128,17 +135,14 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
             let message = format!("relation \"{name}\" would be inherited from more than once");
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
-        match create.bound.is_some() {
-            true if !is_partitioned => {
+        if create.bound.is_some() {
+            if !is_partitioned {
                 return Err(SqlError::new(SqlState("42P17"), format!("\"{name}\" is not partitioned")));
             }
-            false if is_partitioned => {
-                return wrong_kind_error(format!("cannot inherit from partitioned table \"{name}\""));
-            }
-            false if parent.family.partition.is_some() => {
-                return wrong_kind_error(format!("cannot inherit from partition \"{name}\""));
-            }
-            _ => {}
+        } else if is_partitioned {
+            return wrong_kind_error(format!("cannot inherit from partitioned table \"{name}\""));
+        } else if parent.family.partition.is_some() {
+            return wrong_kind_error(format!("cannot inherit from partition \"{name}\""));
         }
     }
     Ok(())
@@ -163,6 +167,7 @@ fn merge_inherited(
             }
             merge_column(catalog, &mut all.columns, column, "inherited column")?;
         }
+
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
         inherited.constraints.retain(|new| !stays(new) && !merge_constraint(&mut all.constraints, new));
         all.constraints.extend(inherited.constraints);
@@ -171,6 +176,7 @@ fn merge_inherited(
             all.constraints.extend(definition::foreign_keys(catalog, parent));
         }
     }
+
     for (declared_position, column) in create.columns.iter().enumerate() {
         let name = &column.name;
         if create.columns[..declared_position].iter().any(|candidate| candidate.name == *name) {
@@ -179,6 +185,7 @@ fn merge_inherited(
                 format!("column \"{name}\" specified more than once"),
             ));
         }
+
         let inherited_at = all.columns.iter().position(|candidate| candidate.name == *name).filter(|_| !is_partition);
         notices.extend(inherited_at.map(|at| {
             if at == declared_position {
@@ -190,6 +197,7 @@ fn merge_inherited(
         }));
         merge_column(catalog, &mut all.columns, column, "column")?;
     }
+
     let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_constraint_name).cloned());
     let mut of_checks = Vec::new();
     for constraint in &create.constraints {
@@ -232,6 +240,7 @@ fn merge_column(
         columns.push(column.clone());
         return Ok(());
     };
+
     let existing = &mut columns[at];
     // A partition's column definitions have no type, so compare types only if both have one.
     if let (Some(known_type), Some(new_type)) = (&existing.type_name, &column.type_name) {
@@ -249,6 +258,7 @@ fn merge_column(
         crate::table::collation::check_same(catalog, new_type, clauses, &format!("{description} \"{name}\""))?;
         check_storage(existing, column, description)?;
     }
+
     check_generation(existing, column, description == "column")?;
     existing.compression = existing.compression.take().or_else(|| column.compression.clone());
     if column.value.is_some() {
@@ -289,6 +299,7 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
             ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
         })
     };
+
     let name = &new.name;
     let invalid = |message| SqlError::new(SqlState("42611"), message);
     Err(match (value(known_column), value(new), is_own) {
@@ -311,7 +322,7 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
 /// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
 /// no rows yet.
 async fn attach_to_parents(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     is_new: bool,
@@ -341,13 +352,15 @@ async fn attach_to_parents(
             _ => {}
         }
     }
+
     let mut new = foreign_key::next(table);
     new.family.parents.extend(parents.iter().map(|parent| parent.id));
     if let (Some(bound), Some(parent)) = (bound, parents.first().and_then(|parent| pending.catalog.by_id(parent.id))) {
-        let bound = pending.catalog.bind_bound(parent, &table.name, bound, place.session_snapshot)?;
+        let bound = pending.catalog.bind_bound(parent, &table.name, bound, scope.session_snapshot)?;
         new.family.partition = Some(Partition { bound, constraint: String::new() });
     }
     pending.put(Arc::new(new));
+
     for parent in parents {
         let Some(parent) = pending.catalog.by_id(parent.id) else { continue };
         let mut parent = foreign_key::next(parent);
@@ -355,13 +368,14 @@ async fn attach_to_parents(
         parent.family.children.sort_unstable();
         pending.put(Arc::new(parent));
     }
+
     let (Some(_), [parent, ..]) = (bound, parents) else { return Ok(()) };
     let moved =
         std::iter::once(table.id).chain(default_partition(&pending.catalog, parent.id).filter(|id| *id != table.id));
     for id in update_partition_constraints(pending, Vec::from_iter(moved))? {
-        let is_it = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
-        if !(is_it && is_new) {
-            check_rows(place, pending, id, is_it).await?;
+        let is_attached = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
+        if !(is_attached && is_new) {
+            check_rows(scope, pending, id, is_attached).await?;
         }
     }
     Ok(())
@@ -395,7 +409,9 @@ fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> Sq
         let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
         if existing.is_some_and(|existing| existing.constraint != constraint) {
             update_relationships(pending, id, |family| {
-                family.partition.iter_mut().for_each(|partition| partition.constraint.clone_from(&constraint));
+                if let Some(partition) = &mut family.partition {
+                    partition.constraint.clone_from(&constraint);
+                }
             });
             changed.push(id);
         }
@@ -404,11 +420,11 @@ fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> Sq
 }
 
 /// Fails with 23514 if a stored row violates the partition's constraint.
-async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached: bool) -> SqlResult<()> {
+async fn check_rows(scope: DdlScope<'_>, pending: &PendingDdl, id: u32, attached: bool) -> SqlResult<()> {
     let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
     let Some(partition) = &table.family.partition else { return Ok(()) };
     let check = Check::new(table, &CheckDescriptor::unnamed(partition.constraint.clone()));
-    let checked = validate::check(place.gateway, place.transaction, table, &check).await;
+    let checked = validate::check(scope.gateway, scope.transaction, table, &check).await;
     checked.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {
             let message = if attached {
@@ -428,10 +444,12 @@ async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached
 /// Unlinks a dropped or detached table from the parent `from`, or from all its parents if that is `None`.
 pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResult<()> {
     let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
-    let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
+    let former_parents: Vec<u32> =
+        family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
     let links =
         pending.catalog.by_id(table).map(|descriptor| index_links(&pending.catalog, descriptor)).unwrap_or_default();
-    for id in &left {
+
+    for id in &former_parents {
         let Some(mut parent) = pending.catalog.by_id(*id).map(|parent| foreign_key::next(parent)) else { continue };
         parent.family.children.retain(|child| *child != table);
         parent.family.detach_pending.take_if(|child| *child == table);
@@ -441,13 +459,15 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
         }
         pending.put(Arc::new(parent));
     }
-    if !left.is_empty() {
+
+    if !former_parents.is_empty() {
         update_relationships(pending, table, |family| {
-            family.parents.retain(|parent| !left.contains(parent));
+            family.parents.retain(|parent| !former_parents.contains(parent));
             family.partition = None;
             family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
         });
     }
+
     if from.is_some() && family.partition.is_some() {
         identity::leave(pending, table)?;
     }
@@ -457,7 +477,7 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
         update_partition_constraints(pending, vec![table])?;
     }
     // Recompute the default partition's constraint, which must accept the removed partition's values again.
-    if let ([parent], Some(_)) = (&left[..], &family.partition)
+    if let ([parent], Some(_)) = (&former_parents[..], &family.partition)
         && let Some(default) = default_partition(&pending.catalog, *parent)
     {
         update_partition_constraints(pending, vec![default])?;
@@ -481,7 +501,7 @@ pub(crate) fn check_partitioned(table: &Table, action: &str) -> SqlResult<()> {
 
 /// Runs ATTACH PARTITION. The new partition and its subpartitions get the parent's indexes and foreign keys.
 pub async fn attach(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     partition: &Table,
@@ -498,20 +518,23 @@ pub async fn attach(
         }
         _ => check_attachable(pending, partition, table),
     }?;
-    attach_to_parents(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
+
+    attach_to_parents(scope, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
     let inherited = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
     not_null::mark_local(pending, partition.id, &inherited, false)?;
     identity::inherit(pending, table, partition.id)?;
     crate::object::relation::check_inherited_triggers(&pending.catalog, partition.id)?;
-    let occasion = partition_index::IndexCloneReason::Attach;
-    Box::pin(partition_index::inherit_indexes(place, pending, partition.id, table.id, occasion)).await?;
+
+    let reason = partition_index::IndexCloneReason::Attach;
+    Box::pin(partition_index::inherit_indexes(scope, pending, partition.id, table.id, reason)).await?;
+
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
         check_keys(pending, member.id)?;
 
         for key in &table.foreign_keys {
             let member = now(pending);
-            foreign_key::inherit(place.gateway, pending, &member, table, key, place.transaction).await?;
+            foreign_key::inherit(scope.gateway, pending, &member, table, key, scope.transaction).await?;
         }
     }
     Ok(())
@@ -528,6 +551,7 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
             .with_detail("The new partition may contain only the columns present in parent."));
     }
+
     identity::check_attachable(partition)?;
     check_can_inherit(pending, partition, table)?;
     let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|member| member.id == key.parent)) else {
@@ -541,7 +565,7 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
 }
 
 /// Runs ALTER TABLE … INHERIT.
-pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
+pub async fn inherit(scope: DdlScope<'_>, pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
     match (&table.family, &parent.family) {
         (TableRelationships { partition: Some(_), .. }, _) => {
             wrong_kind_error("cannot change inheritance of a partition")
@@ -559,6 +583,7 @@ pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
         }
         _ => check_can_inherit(pending, table, parent),
     }?;
+
     let catalog = Arc::clone(&pending.catalog);
     let columns = table
         .columns
@@ -568,11 +593,14 @@ pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
     let checks =
         table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
     inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
-    let mut own = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
-    own.retain(|column| catalog.parents_with_not_null(table, column) == 0);
-    not_null::mark_local(pending, table.id, &own, true)?;
+
+    let mut local_columns =
+        Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
+    local_columns.retain(|column| catalog.parents_with_not_null(table, column) == 0);
+    not_null::mark_local(pending, table.id, &local_columns, true)?;
+
     let table = partition_index::current_table(pending, table.id)?;
-    attach_to_parents(place, pending, &table, false, std::slice::from_ref(parent), None).await
+    attach_to_parents(scope, pending, &table, false, std::slice::from_ref(parent), None).await
 }
 
 /// Runs ALTER TABLE … NO INHERIT.
@@ -595,6 +623,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
+
     let has_transition_rows = |trigger: &Arc<pg::catalog::Trigger>| {
         trigger.has(pg::catalog::Trigger::ROW) && (trigger.old_table.is_some() || trigger.new_table.is_some())
     };
@@ -610,6 +639,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
             .with_detail(format!("ROW triggers with transition tables are not supported {many}.")));
     }
+
     for (_, column) in parent.visible() {
         let Some(child_column) = table.position(&column.name).map(|at| &table.columns[at]) else {
             return wrong(format!("child table is missing column \"{}\"", column.name));
@@ -626,6 +656,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         }
         inherited_constraints::check_generation(child_column, column)?;
     }
+
     not_null::check_can_inherit(table, parent)?;
     inherited_constraints::check(&pending.catalog, table, parent)
 }

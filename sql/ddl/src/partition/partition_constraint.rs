@@ -35,6 +35,7 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
     let catalog = Arc::clone(&pending.catalog);
     let members =
         BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|member| member.id));
+
     let mut is_declared = BTreeMap::new();
     let mut lacking = BTreeMap::<u32, (&Table, &ForeignKeyDescriptor, Vec<u32>)>::new();
     for table in members.into_iter().filter_map(|id| catalog.by_id(id)) {
@@ -43,6 +44,7 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
             key.parent != table.id
                 && *is_declared.entry(key.id).or_insert_with(|| catalog.inherited_key(child, key).is_none())
         });
+
         for (dropped_id, ..) in
             table.partition_constraints().filter(|constraint| keys.iter().all(|(_, key)| key.id != constraint.0))
         {
@@ -52,11 +54,13 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
             lacking.entry(key.id).or_insert((child, key, Vec::new())).2.push(table.id);
         }
     }
+
     for (child, key, mut partitions) in lacking.into_values() {
         if partitions.len() > 1 {
             let order = in_bound_order(&catalog, key.parent);
             partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
+
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
         for (id, partition) in (first_id..).zip(partitions) {
             // A partition that joins a partitioned partition is named after the constraint that it finds there.
@@ -100,6 +104,7 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
         return Ok(());
     };
     let Some(key) = foreign_key_of(catalog, table, name) else { return Ok(()) };
+
     Err(match action {
         AlterAction::DropConstraint { .. } => {
             let message = format!("cannot drop inherited constraint \"{name}\" of relation \"{}\"", table.name);

@@ -123,7 +123,10 @@ pub async fn copy(
         old.remove_object(id);
     }
     copy.private = true;
-    old.tables().try_for_each(|table| table.check_collator_versions())?;
+    for table in old.tables() {
+        table.check_collator_versions()?;
+    }
+
     let ids = Arc::new(ObjectIdMap::new(gateway, &old).await?);
     let roles = RoleMapping::new(original.all.roles(), pending.catalog.roles());
     let mut job = DatabaseCopy {
@@ -138,6 +141,7 @@ pub async fn copy(
         ids,
         roles,
     };
+
     job.copy_protections().await?;
     if original.kind == SourceKind::Backup {
         job.copy_properties();
@@ -177,12 +181,15 @@ impl DatabaseCopy<'_> {
                 ..Protection::clone(&self.pending.catalog.protection(&securable))
             },
         };
+
         let mut of_objects = Vec::from_iter(all.protections().iter().filter(|((scope, _), _)| *scope == database.id));
         of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.source_catalog.has(id)));
+
         let missing = self.roles.missing(|role| {
             of_database.mentions(role) || of_objects.iter().any(|(_, protection)| protection.mentions(role))
         });
         self.roles.create(self.gateway.client(), self.pending, missing).await?;
+
         for ((_, oid), protection) in of_objects {
             let after = Some(Arc::new(self.roles.protection(self.ids.protection(Protection::clone(protection)))));
             let change = ProtectionChange { before: None, after };
@@ -200,6 +207,7 @@ impl DatabaseCopy<'_> {
             let statements = old.statements.clone();
             self.pending.put_object(Arc::new(ObjectDescriptor { statements, ..ObjectDescriptor::clone(&created) }));
         }
+
         let old = all.roles();
         let mut roles = Roles::clone(self.pending.catalog.roles());
         roles.database_limits.extend(old.database_limits.get(&database.id).map(|limit| (new, *limit)));
@@ -210,6 +218,7 @@ impl DatabaseCopy<'_> {
                 roles.defaults.push(SettingDefault { role, database: Some(new), ..setting.clone() });
             }
         }
+
         if roles != **self.pending.catalog.roles() {
             self.pending.put_roles(roles);
         }
@@ -221,6 +230,7 @@ impl DatabaseCopy<'_> {
         if let Some(database) = self.pending.catalog.object(new) {
             self.new_catalog.put_object(Arc::clone(database));
         }
+
         let changes = &mut self.pending.changes;
         for object in self
             .source_catalog
@@ -233,12 +243,14 @@ impl DatabaseCopy<'_> {
             changes.put_objects.push(Arc::new(ObjectDescriptor { schema, ..object.clone() }));
             self.new_catalog.put_object(Arc::new(object));
         }
+
         for sequence in self.source_catalog.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
             let sequence = self.ids.sequence(SequenceDescriptor::clone(sequence));
             let schema = database::stored(new, &sequence.schema);
             changes.put_sequences.push(Arc::new(SequenceDescriptor { schema, ..sequence.clone() }));
             self.new_catalog.put_sequence(Arc::new(sequence));
         }
+
         // Adding a table to a catalog resolves the functions that its expressions call.
         for table in self.tables() {
             let table = self.ids.table(&table);
@@ -274,11 +286,13 @@ impl DatabaseCopy<'_> {
         let mut tables = self.tables();
         let rehashed = self.rehashed_partitions()?;
         tables.retain(|table| rehashed.iter().flatten().all(|partition| partition.id != table.id));
+
         let large_objects = store::rows_of(large_object::storage_id(self.source.database.id));
         let mut ranges = Vec::from_iter(system.keys().map(single_key_range));
         ranges.extend(tables.iter().map(|table| table.rows()));
         ranges.push(large_objects.clone());
         let mut cursor = RecordCursor::new(source.read(ranges));
+
         let mut analysed_tables = Vec::new();
         for (key, record) in system {
             for (_, stored) in cursor.next_in(&single_key_range(&key)).await?.unwrap_or_default() {
@@ -291,19 +305,23 @@ impl DatabaseCopy<'_> {
                 }
             }
         }
+
         let mut copies = Vec::new();
         for table in tables {
             copies.push(self.copy_table(&table, &mut cursor).await?);
         }
+
         while let Some(page) = cursor.next_in(&large_objects).await? {
             for (key, value) in page {
                 self.copy_large_object_record(&key, value).await?;
             }
         }
         drop(cursor);
+
         for partitions in rehashed {
             copies.extend(self.redistribute(&partitions, source).await?);
         }
+
         // A sample consists of stored rows, so it is drawn again from the copy's.
         copies.retain(|new| analysed_tables.contains(&new.id));
         for new in copies {
@@ -329,7 +347,9 @@ impl DatabaseCopy<'_> {
             SystemRecord::Summary(id) => {
                 let mut summary: Summary = record::record_of(&stored)?;
                 summary.objects.retain(|object| self.source_catalog.object(*object).is_some());
-                summary.objects.iter_mut().for_each(|object| *object = self.ids.id(*object));
+                for object in &mut summary.objects {
+                    *object = self.ids.id(*object);
+                }
                 Some((statistics_key(SUMMARIES, id), record::versioned(&summary)))
             }
             SystemRecord::Object(id) => {
@@ -356,18 +376,21 @@ impl DatabaseCopy<'_> {
     /// Adds the copy of the table `old` to the schema change. Returns its descriptor, and how to convert the rows.
     fn add_table(&mut self, old: &TableDescriptor) -> SqlResult<Rewrite> {
         let stored = self.decoding_descriptor(old)?;
-        let (mut new, mut sources) = (TableDescriptor::clone(&stored), Vec::new());
+        let mut new = TableDescriptor::clone(&stored);
+        let mut sources = Vec::new();
         for (at, column) in stored.columns.iter().enumerate() {
             let source = self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles);
             new.columns[at].missing = convert_missing_value(column, column, &source)?;
             sources.push(source);
         }
+
         match (self.source.kind, old.row_id()) {
             (SourceKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
             // This cluster may yet hand out the hidden row ids that another cluster has used.
             (SourceKind::Backup, Some(at)) => sources[at] = Source::RowId,
             (SourceKind::Backup, None) => {}
         }
+
         let schema = database::stored(self.new_database.id, &new.schema);
         self.pending.unpublished.push(new.storage_id);
         self.pending.changes.put.push(Arc::new(TableDescriptor { schema, ..new.clone() }));
@@ -386,6 +409,7 @@ impl DatabaseCopy<'_> {
         let stored = self.decoding_descriptor(old)?;
         let rewrite = self.add_table(old)?;
         let new = rewrite.new.clone();
+
         let settings = self.owner_settings(old);
         let mut copier = RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
@@ -403,9 +427,12 @@ impl DatabaseCopy<'_> {
             let missing = self.roles.missing(|role| metadata.mentions(role));
             self.roles.create(self.gateway.client(), self.pending, missing).await?;
             metadata.owner = self.roles.oid(metadata.owner);
-            metadata.acl.iter_mut().for_each(|acl| self.roles.map_acl(acl));
+            if let Some(acl) = &mut metadata.acl {
+                self.roles.map_acl(acl);
+            }
             value = record::versioned(&metadata);
         }
+
         let prefix = table_prefix(SQL_KEYSPACE, large_object::storage_id(self.new_database.id));
         self.txn.put([&prefix[..], key.get(prefix.len()..).unwrap_or_default()].concat(), value)?;
         Ok(self.txn.make_room().await?)
