@@ -119,6 +119,7 @@ impl EmbeddedCluster {
         let dir = tempfile::Builder::new().prefix("flaredb-script-").tempdir()?;
         let ports: Vec<[Port; 3]> = (0..nodes).map(|_| std::array::from_fn(|_| Port::reserve())).collect();
         let runtime = server::process::runtime()?;
+
         let mut servers = Vec::new();
         for [grpc, sql, http] in &ports {
             let options = StartOptions {
@@ -134,6 +135,7 @@ impl EmbeddedCluster {
             };
             servers.push(runtime.block_on(Server::open(options.settle()?))?);
         }
+
         let starts = try_join_all(servers.iter().map(|server| server.start()));
         runtime.block_on(async { tokio::time::timeout(READY_LIMIT, starts).await })??;
         Ok(EmbeddedCluster { servers, runtime: Some(runtime), _ports: ports, _dir: dir })

@@ -62,14 +62,16 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
         text.lines().filter_map(|line| line.strip_prefix("flaredb ")).filter(|_| engine == Engine::FlareDb);
     let expected = BTreeMap::from_iter(recorded.lines().chain(flaredb_lines).filter_map(|line| line.split_once(": ")));
     let runs_all = engine.updates_files() || std::env::var_os("FLAREDB_ALL_RACES").is_some();
+
     let sessions = Sessions::connect(database).await;
-    let mut written = String::new();
-    let mut differences = Vec::new();
-    let mut count = 0;
     let paragraphs = parse_paragraphs(&text);
     for (_, sql) in &paragraphs[0]["setup"] {
         sessions.monitor.batch_execute(sql).await.expect(sql);
     }
+
+    let mut written = String::new();
+    let mut differences = Vec::new();
+    let mut count = 0;
     for paragraph in paragraphs {
         let stride: usize = if runs_all { 1 } else { paragraph["stride"][0].1.parse().expect("a number") };
         for (schema, create) in &paragraph["schema"] {
@@ -81,9 +83,11 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
                     if count % stride != 0 {
                         continue;
                     }
+
                     let levels = [LEVELS[first], LEVELS[second]];
                     let outcome = tokio::time::timeout(PATIENCE, sessions.run_race(&race, levels, &paragraph)).await;
                     let outcome = outcome.unwrap_or_else(|_| panic!("{} hangs at {levels:?}", race.label));
+
                     let expected_outcome =
                         expected.get(&*race.label).and_then(|line| parse_outcome(line, first, second));
                     if !engine.updates_files() && expected_outcome != Some(&*outcome) {
@@ -98,6 +102,7 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
             }
         }
     }
+
     if engine.updates_files() {
         std::fs::write(golden, written).expect("the file can be written");
     }
@@ -160,23 +165,27 @@ impl Sessions {
         let [first, second] = &self.writers;
         let reset = paragraph["reset"][0].1;
         self.monitor.batch_execute(reset).await.expect(reset);
+
         let begin = format!("BEGIN ISOLATION LEVEL {}; SELECT id FROM unrelated WHERE id = 1", levels[1]);
         second.batch_execute(&begin).await.expect("a snapshot");
         let write = format!("BEGIN ISOLATION LEVEL {}; {}", levels[0], race.statements[0]);
         first.batch_execute(&write).await.expect(&race.label);
+
         let write = format!("{}; COMMIT", race.statements[1]);
         let mut writing = pin!(run_to_commit(second, &write));
-        let mut early = None;
+        let mut early_result = None;
         if race.overlaps
             && let Either::Left((result, _)) = select(writing.as_mut(), pin!(self.wait_until_second_blocks())).await
         {
-            early = Some(result);
+            early_result = Some(result);
         }
+
         let first_result = run_to_commit(first, "COMMIT").await;
-        let second_result = match early {
+        let second_result = match early_result {
             Some(result) => result,
             None => writing.await,
         };
+
         let state = self.monitor.simple_query(paragraph["state"][0].1).await.expect("the state");
         let state = state
             .iter()

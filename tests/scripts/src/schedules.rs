@@ -46,7 +46,8 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
     let engine = database.engine().name();
     let update = database.engine().updates_files();
     let text = std::fs::read_to_string(file).expect("the file is readable");
-    let mut stage = ScheduleRunner { monitor: database.connect(0).await, database, sessions: BTreeMap::new() };
+    let mut runner = ScheduleRunner { monitor: database.connect(0).await, database, sessions: BTreeMap::new() };
+
     let mut written = String::new();
     let mut differences = Vec::new();
     for block in parse_blocks(&text) {
@@ -54,22 +55,25 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
             written.push_str(&block.text);
             continue;
         };
-        let answer = stage.run_step(step).await;
+
+        let answer = runner.run_step(step).await;
         let line = written.lines().count() + 1;
         if block.has_per_engine_answers() {
             written.push_str(&block.text)
         } else {
             writeln!(written, "{step}\n{answer}").expect("a String takes everything")
         }
+
         let expected = block.expected_answer(engine);
         if !update && answer.trim_end() != expected.trim_end() {
             differences.push(format!("line {line}: {step}\nexpected:\n{expected}\nanswered:\n{answer}"));
         }
     }
+
     if update {
         std::fs::write(file, written).expect("the file can be written");
     }
-    if !stage.running_pids().is_empty() {
+    if !runner.running_pids().is_empty() {
         differences.push("a session still waits at the end of the file".to_owned());
     }
     differences
@@ -223,6 +227,7 @@ impl ScheduleRunner<'_> {
                 None => {}
             }
         }
+
         out.truncate(out.trim_end().len());
         out
     }
@@ -232,18 +237,19 @@ impl ScheduleRunner<'_> {
     async fn await_deadlock(&mut self, names: &str) -> String {
         let mut reported = 0;
         let mut others = 0;
-        let mut left: Vec<&str> = names.split(' ').collect();
-        while !left.is_empty() {
-            let pids: BTreeSet<i32> = left.iter().map(|name| self.sessions[*name].pid).collect();
+        let mut waiting: Vec<&str> = names.split(' ').collect();
+        while !waiting.is_empty() {
+            let pids: BTreeSet<i32> = waiting.iter().map(|name| self.sessions[*name].pid).collect();
             wait::until("the circle is broken", PATIENCE, || async {
-                anyhow::ensure!(!pids.is_subset(&self.running_pids()), "all of {left:?} wait");
+                anyhow::ensure!(!pids.is_subset(&self.running_pids()), "all of {waiting:?} wait");
                 Ok(())
             })
             .await;
-            for name in std::mem::take(&mut left) {
+
+            for name in std::mem::take(&mut waiting) {
                 let session = self.sessions.get_mut(name).expect("it is known");
                 let Some(task) = session.running_statement.take_if(|task| task.is_finished()) else {
-                    left.push(name);
+                    waiting.push(name);
                     continue;
                 };
                 if task.await.expect("it does not panic") == "40P01" {
@@ -254,6 +260,7 @@ impl ScheduleRunner<'_> {
                 session.client.simple_query("ROLLBACK").await.expect("it can be rolled back");
             }
         }
+
         format!("  40P01 for {reported}, {others} went on")
     }
 }
@@ -268,6 +275,7 @@ async fn run_statement(client: &Client, sql: &str) -> String {
             return error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned());
         }
     };
+
     let mut out = String::new();
     for message in messages {
         match message {
@@ -281,6 +289,7 @@ async fn run_statement(client: &Client, sql: &str) -> String {
             _ => {}
         }
     }
+
     out.truncate(out.trim_end().len());
     out
 }

@@ -15,6 +15,7 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
     let engine = database.engine().name();
     let mut runner = Runner::new(|| async { Ok(Server { client: database.connect(0).await, engine }) });
     runner.add_label(engine);
+
     let mut differences = Vec::new();
     if database.engine().updates_files() {
         let updated =
@@ -22,6 +23,7 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
         updated.await.expect("the file can be written");
         return differences;
     }
+
     for record in sqllogictest::parse_file(file).expect("the file is sqllogictest's") {
         if let Err(error) = runner.run_async(record).await {
             differences.push(format!("{}: {}", error.location(), error.kind().display(false)));

@@ -16,7 +16,7 @@ use raftstore::{
     AdminError, NewRegion, PeerChange, ReplicaStatus, StoreHandle, Target,
     engine::{Engine, memory::MemoryEngine},
     keys,
-    verify::{MerkleTree, differences, tree_of},
+    verify::{differences, tree_of},
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -107,6 +107,7 @@ impl RegionChanger {
         if rng.random_bool(0.3) {
             return;
         }
+
         let mut next_id = FIRST_ID;
         while self.world.now() < until {
             let pause = rng.random_range(Duration::ZERO..PAUSE_MAX);
@@ -115,6 +116,7 @@ impl RegionChanger {
             if led_regions.is_empty() {
                 continue;
             }
+
             match rng.random_range(0..10) {
                 0..4 => self.split_or_merge(&led_regions, &border, &mut next_id, &mut rng).await,
                 4..7 => self.change_peers(&led_regions, &mut next_id, &mut rng).await,
@@ -147,10 +149,14 @@ impl RegionChanger {
         let mut keys: Vec<_> = (0..count).filter_map(|_| border(rng)).collect();
         keys.sort_unstable();
         keys.dedup();
-        match keys.is_empty() {
-            true => {}
-            false if rng.random_bool(0.45) => self.merge(led_regions, next_id, rng).await,
-            false => self.split(led_regions, keys, next_id).await,
+        if keys.is_empty() {
+            return;
+        }
+
+        if rng.random_bool(0.45) {
+            self.merge(led_regions, next_id, rng).await;
+        } else {
+            self.split(led_regions, keys, next_id).await;
         }
     }
 
@@ -162,19 +168,23 @@ impl RegionChanger {
         if self.led_regions().len() >= REGIONS_AT_MOST {
             return;
         }
+
         let mut id = || {
             *next_id += 1;
             *next_id
         };
-        let at = keys.into_iter().filter(|key| inside(&led_region, key)).map(|start| NewRegion {
-            start,
-            id: RegionId(id()),
-            peers: led_region.region.peers.iter().map(|_| PeerId(id())).collect(),
-        });
+        let mut new_regions = Vec::new();
+        for start in keys.into_iter().filter(|key| inside(&led_region, key)) {
+            new_regions.push(NewRegion {
+                start,
+                id: RegionId(id()),
+                peers: led_region.region.peers.iter().map(|_| PeerId(id())).collect(),
+            });
+        }
+
         let store = led_region.store.clone();
         let target = led_region.target();
-        let at = at.collect();
-        self.run_and_count("splits", async move { store.split(&target, at).await.map(drop) }).await;
+        self.run_and_count("splits", async move { store.split(&target, new_regions).await.map(drop) }).await;
     }
 
     /// Merges a region into a neighbour. That needs both to have replicas on the same stores; if they do not, moves the
@@ -191,6 +201,7 @@ impl RegionChanger {
             }
         };
         let Some(into) = led_regions.iter().find(touches).map(|l| &l.region) else { return };
+
         let store = source.store.clone();
         let target = source.target();
         let changes = colocation_changes(source, into, next_id);
@@ -210,6 +221,7 @@ impl RegionChanger {
                 .run_and_count("memberships", async move { store.change_peers(&target, vec![change]).await.map(drop) })
                 .await;
         }
+
         let mut changes = Vec::new();
         for node in 0..self.stores.nodes() {
             let store = store_of(node);
@@ -226,6 +238,7 @@ impl RegionChanger {
                 _ => {}
             }
         }
+
         let store = led_region.store.clone();
         let target = led_region.target();
         self.run_and_count("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
@@ -236,18 +249,19 @@ impl RegionChanger {
     fn unsafe_demotion(&self, led_region: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led_region.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
-        let lives = voters.iter().find(|p| p.id != led_region.peer && !down(p))?;
-        (voters.len() == 3 && voters.iter().any(|p| down(&p))).then_some(PeerChange::Demote(lives.id))
+        let live_voter = voters.iter().find(|p| p.id != led_region.peer && !down(p))?;
+        (voters.len() == 3 && voters.iter().any(|p| down(&p))).then_some(PeerChange::Demote(live_voter.id))
     }
 
     async fn transfer_leader(&self, led_regions: &[LedRegion], rng: &mut ChaCha8Rng) {
         let led_region = &led_regions[rng.random_range(0..led_regions.len())];
         let to = led_region.region.peers[rng.random_range(0..led_region.region.peers.len())].store;
+
         let store = led_region.store.clone();
         let target = led_region.target();
         let old = node_of(store.store());
-        let deafness = rng.random_bool(0.5).then(|| rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX));
-        if let Some(within) = deafness {
+        if rng.random_bool(0.5) {
+            let within = rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX);
             self.world.spawn(Owner::Harness, self.clone().drop_inbound_messages(old, within));
         }
         self.run_and_count("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
@@ -291,6 +305,7 @@ impl RegionChanger {
                 replicas.entry(status.view.region.id).or_default().insert(store.store(), status);
             }
         }
+
         let mut regions = Vec::new();
         for (id, here) in &replicas {
             let newest = here.values().map(|s| &s.view.region).max_by_key(|r| r.epoch).expect("one is here");
@@ -300,6 +315,7 @@ impl RegionChanger {
             }
             regions.push(newest.clone());
         }
+
         regions.sort_by(|a, b| a.range.start.cmp(&b.range.start));
         let gap = regions.windows(2).find(|w| w[0].range.end != w[1].range.start);
         match gap {
@@ -320,14 +336,14 @@ impl RegionChanger {
                 return Err(format!("{id} on {store} is of epoch {}, others of {}", region.epoch, newest.epoch));
             }
         }
+
         let joint = |role| matches!(role, PeerRole::IncomingVoter | PeerRole::DemotingVoter);
         if newest.peers.iter().any(|p| joint(p.role)) {
             return Err(format!("{id} is in a joint state: {:?}", newest.peers));
         }
-        match newest.peers.iter().find(|p| !here.contains_key(&p.store)) {
-            Some(peer) => Err(format!("{id} has no replica on {}", peer.store)),
-            None => Ok(()),
-        }?;
+        if let Some(peer) = newest.peers.iter().find(|p| !here.contains_key(&p.store)) {
+            return Err(format!("{id} has no replica on {}", peer.store));
+        }
         Ok(())
     }
 
@@ -344,18 +360,21 @@ impl RegionChanger {
             let tree = tree_of(&*engine.snapshot(), region).map_err(|error| format!("{store}: {error}"))?;
             Ok::<_, String>((*store, (applied_index(&engine, region.id), tree)))
         };
-        let seen: BTreeMap<_, _> = here.keys().map(inspect).collect::<Result<_, _>>()?;
-        let indexes: BTreeMap<_, _> = seen.iter().map(|(store, (applied, _))| (store, applied)).collect();
-        let Some((first, (index, tree))) = seen.first_key_value() else { return Ok(Ok(())) };
+
+        let states: BTreeMap<_, _> = here.keys().map(inspect).collect::<Result<_, _>>()?;
+        let indexes: BTreeMap<_, _> = states.iter().map(|(store, (applied, _))| (store, applied)).collect();
+        let Some((first, (index, tree))) = states.first_key_value() else { return Ok(Ok(())) };
         if indexes.values().any(|other| *other != index) {
             return Err(format!("replicas of {} have not applied the same yet: {indexes:?}", region.id));
         }
-        let differ = |(store, (_, other)): (&StoreId, &(_, MerkleTree))| {
+
+        for (store, (_, other)) in &states {
             let ranges = differences(tree, other);
-            let reason = || format!("{} differs on {first} and {store} at {index:?} in {ranges:?}", region.id);
-            (!ranges.is_empty()).then(reason)
-        };
-        Ok(seen.iter().find_map(differ).map_or(Ok(()), Err))
+            if !ranges.is_empty() {
+                return Ok(Err(format!("{} differs on {first} and {store} at {index:?} in {ranges:?}", region.id)));
+            }
+        }
+        Ok(Ok(()))
     }
 }
 

@@ -214,6 +214,7 @@ pub async fn torment(
     // Each seed uses its own random subset of the fault kinds, so that some seeds repeat a few faults many times.
     kinds.shuffle(&mut rng);
     kinds.truncate(rng.random_range(2..=kinds.len()));
+
     let mut nemesis = Nemesis { world: world.clone(), network, target: victim, rng };
     while world.now() < until {
         let quiet = nemesis.rng.random_range(QUIET_MIN..QUIET_MAX);
@@ -221,6 +222,7 @@ pub async fn torment(
         let kind = kinds[nemesis.rng.random_range(0..kinds.len())];
         nemesis.inject(kind).await;
     }
+
     nemesis.heal();
 }
 
@@ -233,59 +235,62 @@ struct Nemesis {
 
 impl Nemesis {
     async fn inject(&mut self, fault: Fault) {
-        let lasts = self.rng.random_range(LASTS_MIN..LASTS_MAX);
+        let duration = self.rng.random_range(LASTS_MIN..LASTS_MAX);
         let node = self.choose_node();
         self.world.trace("fault", fault as u64);
-        tracing::debug!(now = ?self.world.now(), ?fault, node, ?lasts, "fault");
+        tracing::debug!(now = ?self.world.now(), ?fault, node, lasts = ?duration, "fault");
+
         match fault {
-            Fault::Crash => self.crash(&[node], lasts).await,
-            Fault::Bridge => self.partition_with_bridge(node, lasts).await,
+            Fault::Crash => self.crash(&[node], duration).await,
+            Fault::Bridge => self.partition_with_bridge(node, duration).await,
             Fault::Coup => self.crash_new_leader(node).await,
-            Fault::Relapse => self.crash_during_snapshot(node, lasts).await,
+            Fault::Relapse => self.crash_during_snapshot(node, duration).await,
             Fault::HeirDies => self.crash_after_merge().await,
             Fault::CrashAll => {
                 let all: Vec<_> = (0..self.target.nodes()).collect();
-                self.crash(&all, lasts / 4).await;
+                self.crash(&all, duration / 4).await;
             }
             Fault::CrashMajority => {
                 let majority: Vec<_> = (0..self.target.nodes()).filter(|n| *n != node).collect();
-                self.crash(&majority, lasts / 4).await;
+                self.crash(&majority, duration / 4).await;
             }
             Fault::Isolate => {
                 self.world.count("partitions", 1);
-                self.isolate(node, lasts).await;
+                self.isolate(node, duration).await;
             }
             Fault::OneWay => {
                 self.world.count("one-way cuts", 1);
                 let other = (node + self.rng.random_range(1..self.target.nodes())) % self.target.nodes();
                 self.network.cut(node, other);
-                self.wait(lasts).await;
+                self.wait(duration).await;
                 self.network.heal();
             }
             Fault::RoughLinks => {
                 self.world.count("rough links", 1);
                 self.network.set_quality(LinkQuality::ROUGH);
-                self.wait(lasts).await;
+                self.wait(duration).await;
                 self.network.set_quality(LinkQuality::CALM);
             }
             Fault::Pause => {
                 self.world.count("pauses", 1);
-                self.world.pause(node, lasts);
-                self.wait(lasts).await;
+                self.world.pause(node, duration);
+                self.wait(duration).await;
             }
-            Fault::Starvation => self.pause_repeatedly(node, lasts * 4).await,
+            Fault::Starvation => self.pause_repeatedly(node, duration * 4).await,
             Fault::Exile => self.outlast_lease(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.outlast_lease(node, EXILE_MAX..LONG_EXILE_MAX).await,
             Fault::Absence => self.cut_off_until_dead(node).await,
             // Do not wait for these two disk faults to end, so that they overlap with the faults that are injected
             // next.
-            Fault::SlowDisk => self.target.disk(node).slow_down(lasts),
-            Fault::StalledDisk => self.target.disk(node).stall(lasts),
-            Fault::FullDisk => self.fill_disk(node, lasts).await,
+            Fault::SlowDisk => self.target.disk(node).slow_down(duration),
+            Fault::StalledDisk => self.target.disk(node).stall(duration),
+            Fault::FullDisk => self.fill_disk(node, duration).await,
             Fault::FailedLog => {
                 let failed = self.target.disk(node).fail();
-                if let Either::Left((Ok(()), _)) = select(failed, pin!(self.world.sleep(Owner::Harness, lasts))).await {
-                    self.crash(&[node], lasts).await;
+                if let Either::Left((Ok(()), _)) =
+                    select(failed, pin!(self.world.sleep(Owner::Harness, duration))).await
+                {
+                    self.crash(&[node], duration).await;
                 }
                 self.target.disk(node).heal();
             }
@@ -295,9 +300,11 @@ impl Nemesis {
             }
             Fault::StandingClock => {
                 self.world.count("standing clocks", 1);
-                let by_ms = lasts.as_millis() as i64;
-                (0..self.target.nodes()).for_each(|node| self.target.jump_clock(node, -by_ms));
-                self.wait(lasts).await;
+                let by_ms = duration.as_millis() as i64;
+                for node in 0..self.target.nodes() {
+                    self.target.jump_clock(node, -by_ms);
+                }
+                self.wait(duration).await;
             }
         }
     }
@@ -381,31 +388,36 @@ impl Nemesis {
         self.target.disk(node).fill(DISK_BYTES);
     }
 
-    async fn partition_with_bridge(&mut self, middle: NodeIndex, lasts: Duration) {
+    async fn partition_with_bridge(&mut self, middle: NodeIndex, duration: Duration) {
         self.world.count("bridges", 1);
         let ends: Vec<_> = (0..self.target.nodes()).filter(|node| *node != middle).collect();
         for &(from, to) in &[(ends[0], ends[1]), (ends[1], ends[0])] {
             self.network.cut(from, to);
         }
+
         for _ in 0..self.rng.random_range(0..=RESTARTS_MAX) {
             let up = self.rng.random_range(BLINK_MIN..BLINK_MAX * 2);
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX / 3);
             self.wait(up).await;
+
             // While `middle` restarts, also cut it off from one of the other two nodes for a moment. That varies which
             // of the two it hears from first.
             let mute = ends[self.rng.random_range(0..ends.len())];
             let muted = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.network.cut(mute, middle);
             self.network.cut(middle, mute);
+
             self.world.count("crashes", 1);
             self.target.crash(middle);
             self.wait(down).await;
             self.target.boot(middle);
             self.wait(muted).await;
+
             self.network.mend(mute, middle);
             self.network.mend(middle, mute);
         }
-        self.wait(lasts).await;
+
+        self.wait(duration).await;
         self.network.heal();
     }
 
@@ -445,19 +457,24 @@ impl Nemesis {
             self.network.cut(old, other);
             self.network.cut(other, old);
         }
+
         let elected = self.target.next_election();
         let patience = self.world.sleep(Owner::Harness, ELECTION_WAIT);
         let winner = match select(elected, pin!(patience)).await {
             Either::Left((Ok(store), _)) if node_of(store) != old => node_of(store),
             _ => return self.network.heal(),
         };
+
         self.world.count("coups", 1);
         // Choose a random delay, so that the newly elected leader crashes either before or after the voters have synced
         // its first log entry.
         let grace = self.rng.random_range(Duration::ZERO..GRACE_MAX);
         self.wait(grace).await;
-        others.iter().for_each(|&node| self.target.crash(node));
+        for &node in &others {
+            self.target.crash(node);
+        }
         self.network.heal();
+
         for &node in others.iter().filter(|node| **node != winner).chain([&winner]) {
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.wait(down).await;
@@ -472,14 +489,18 @@ impl Nemesis {
         // In half of the crashes the disks stall first, so that everything appended during the stall is lost.
         if self.rng.random_bool(0.5) {
             let dying = self.rng.random_range(BLINK_MIN..BLINK_MAX);
-            nodes.iter().for_each(|&node| self.target.disk(node).stall(dying * 2));
+            for &node in nodes {
+                self.target.disk(node).stall(dying * 2);
+            }
             self.wait(dying).await;
         }
+
         for &node in nodes {
             self.world.count("crashes", 1);
             self.target.crash(node);
         }
         self.wait(down).await;
+
         for &node in nodes {
             self.target.disk(node).heal();
             self.target.boot(node);

@@ -92,12 +92,15 @@ pub async fn inject(world: World, cluster: KvCluster, seed: u64) {
         world.count(name, 1);
         let (ends, majority) = start_fault(&cluster, fault, &mut rng);
         tracing::debug!(now = ?world.now(), ?fault, ?ends, "link fault");
+
         world.sleep(Owner::Harness, RECOVERY / 2).await;
         if majority.len() == cluster.nodes() && rng.random_bool(0.5) {
             world.count("moves of PD to a failed link", 1);
-            let stores = (0..cluster.nodes()).filter_map(|node| cluster.store(node));
-            stores.for_each(|store| store.transfer(PD_REGION, store_of(ends.1)));
+            for store in (0..cluster.nodes()).filter_map(|node| cluster.store(node)) {
+                store.transfer(PD_REGION, store_of(ends.1));
+            }
         }
+
         world.sleep(Owner::Harness, RECOVERY / 2).await;
         if let Err(reason) = check_progress(&world, &cluster, &majority).await {
             world.fail(format!("{fault:?} at the nodes {ends:?}: {reason}"));
@@ -117,24 +120,44 @@ fn start_fault(
     let prefers_pd = fault == LinkFault::WithoutRelay || rng.random_bool(0.5);
     let from = (0..nodes).find(|node| prefers_pd && cluster.leads_pd(*node)).unwrap_or(rng.random_range(0..nodes));
     let to = (from + rng.random_range(1..nodes)) % nodes;
+
     let others = (0..nodes).filter(|node| *node != from);
-    let both_ways = [(from, to), (to, from)].into_iter();
     match fault {
         LinkFault::OneWay if rng.random_bool(0.5) => network.cut(from, to),
         LinkFault::OneWay => network.cut(to, from),
-        LinkFault::BothWays | LinkFault::WithoutRelay => both_ways.for_each(|(from, to)| network.cut(from, to)),
-        LinkFault::Slow => both_ways.for_each(|link| network.degrade(link, SLOW)),
-        LinkFault::Lossy => both_ways.for_each(|link| network.degrade(link, LOSSY)),
-        LinkFault::Deaf => others.clone().for_each(|other| network.cut(other, from)),
-        LinkFault::Mute => others.clone().for_each(|other| network.cut(from, other)),
+        LinkFault::BothWays | LinkFault::WithoutRelay => {
+            network.cut(from, to);
+            network.cut(to, from);
+        }
+        LinkFault::Slow => {
+            network.degrade((from, to), SLOW);
+            network.degrade((to, from), SLOW);
+        }
+        LinkFault::Lossy => {
+            network.degrade((from, to), LOSSY);
+            network.degrade((to, from), LOSSY);
+        }
+        LinkFault::Deaf => {
+            for other in others.clone() {
+                network.cut(other, from);
+            }
+        }
+        LinkFault::Mute => {
+            for other in others.clone() {
+                network.cut(from, other);
+            }
+        }
     }
+
     let majority = match fault {
         LinkFault::WithoutRelay => {
             network.disable_relays();
             // Give the node without PD as many leaderships as its remaining links allow.
             for store in (0..nodes).filter_map(|node| cluster.store(node)) {
                 let regions = store.statuses().into_iter().map(|replica| replica.view.region.id);
-                regions.filter(|region| *region != PD_REGION).for_each(|region| store.transfer(region, store_of(to)));
+                for region in regions.filter(|region| *region != PD_REGION) {
+                    store.transfer(region, store_of(to));
+                }
             }
             others.filter(|node| *node != to).collect()
         }
@@ -161,6 +184,7 @@ async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeInde
             }
         });
     }
+
     world.sleep(Owner::Harness, MEASUREMENT).await;
     for (node, commits) in probes {
         let commits = commits.load(Ordering::Relaxed);
@@ -168,6 +192,7 @@ async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeInde
             return Err(format!("node {node} of the majority has committed {commits} probes in {MEASUREMENT:?}"));
         }
     }
+
     let increase = |event| world.coverage().get(event) - before.get(event);
     match (increase("transfers"), increase("elections")) {
         (0, _) => Err(format!("the workload has committed nothing in {MEASUREMENT:?}")),

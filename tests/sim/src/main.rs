@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         .without_time()
         .with_writer(std::io::stderr)
         .init();
+
     let arguments = match parse(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
         Err(reason) => {
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let mut coverage = Coverage::default();
     let mut failed = 0;
     for seed in arguments.seeds.clone() {
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
             }
         }
     }
+
     println!("covered: {coverage}");
     println!("{} seeds, {failed} failures", arguments.seeds.end - arguments.seeds.start);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -154,6 +154,7 @@ impl Network {
         let relay = self.relay(from, to);
         let Some(delay) = self.route_delay(from, relay, to) else { return };
         let deliver = Arc::new(deliver);
+
         let doubled = {
             let mut links = self.links.lock();
             let doubled = links.quality.doubled_per_mille;
@@ -164,6 +165,7 @@ impl Network {
             let again = deliver.clone();
             self.schedule_delivery(to, later, label, detail, move || again());
         }
+
         self.schedule_delivery(to, delay, label, detail, move || deliver());
     }
 
@@ -187,11 +189,13 @@ impl Network {
             self.world.sleep(caller, round_trip).await;
             return Err(CallFailure::Unreachable);
         }
+
         let relay = self.relay(from, to);
         let Some(delay) = self.route_delay(from, relay, to) else {
             self.await_broken_connection(from).await;
             return Err(CallFailure::Lost);
         };
+
         let (answer, answered) = tokio::sync::oneshot::channel();
         let network = self.clone();
         self.schedule_delivery(to, delay, label, 0, move || {
@@ -207,6 +211,7 @@ impl Network {
                 }
             });
         });
+
         match answered.await {
             Ok(result) => Ok(result),
             // The callee crashed, or a message was lost.
@@ -259,6 +264,7 @@ impl Network {
             self.world.count("messages lost", 1);
             return None;
         }
+
         let delay = rng.random_range(quality.delay_min..=quality.delay_max);
         if chance_per_mille(rng, quality.spiked_per_mille) {
             self.world.count("messages overtaken", 1);

@@ -303,6 +303,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
     let append = |workload: Append| run_scenario(kind, world.clone(), nodes(&world), Arc::new(workload));
+
     match kind {
         Kind::Stores => run_scenario(kind, world.clone(), stores(&world), Arc::new(Register::default())),
         Kind::Register => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
@@ -428,29 +429,32 @@ fn run_with_long_faults<S: SystemUnderTest>(
     workload: Arc<dyn Workload<S::Client>>,
     long_faults: BoxFuture<'static, ()>,
 ) -> Report {
-    let done = Arc::new(AtomicBool::new(false));
-    let torment = kind.fault_plan();
-    let limit = torment.1 + kind.time_limit();
-    let nodes = kind.node_count();
-    let pd_changes = kind.node_count() > NODES || matches!(kind, Kind::Damage | Kind::Links);
+    let fault_plan = kind.fault_plan();
+    let limit = fault_plan.1 + kind.time_limit();
+    let node_count = kind.node_count();
+    let pd_changes = node_count > NODES || matches!(kind, Kind::Damage | Kind::Links);
     let last_blow = kind == Kind::Stores;
-    let play = Scenario {
+    let scenario = Scenario {
         world: world.clone(),
         cluster: cluster.clone(),
         workload,
-        fault_plan: torment,
-        node_count: nodes,
+        fault_plan,
+        node_count,
         pd_changes,
         last_blow,
     };
-    let noted = done.clone();
+
+    let done = Arc::new(AtomicBool::new(false));
+    let done_flag = done.clone();
     world.spawn(Owner::Harness, async move {
-        play.run(long_faults).await;
-        noted.store(true, Ordering::Relaxed);
+        scenario.run(long_faults).await;
+        done_flag.store(true, Ordering::Relaxed);
     });
+
     let verdict = world.run(limit, || done.load(Ordering::Relaxed));
     let (hash, events) = world.trace_hash();
     let report = Report { hash, events, coverage: world.coverage(), verdict };
+
     cluster.shut_down();
     world.shut_down();
     report
@@ -476,35 +480,42 @@ impl<S: SystemUnderTest> Scenario<S> {
         for node in 0..self.node_count {
             self.cluster.boot(node);
         }
+
         let workload = self.workload.clone();
         self.retry_on_each_node(move |client| workload.clone().prepare(client)).await;
+
         let workload = self.workload.clone();
         let world = self.world.clone();
         self.cluster
             .on_ready(Box::new(move |node, owner, client| open_sessions(&world, &workload, node, owner, client)));
-        let (kinds, lasts) = self.fault_plan.clone();
+
+        let (kinds, duration) = self.fault_plan.clone();
         let changes = RegionChanger::new(self.world.clone(), Arc::new(self.cluster.clone()));
         let workload = self.workload.clone();
         let border: changes::SplitKeyGenerator = Arc::new(move |rng| workload.border(rng));
-        let until = self.world.now() + lasts;
+        let until = self.world.now() + duration;
         // Make random region changes only if PD does not. Stores expect a region's peer ids to increase, which would
         // fail if the test harness and PD each allocated their own ids.
         if !self.pd_changes {
             self.world.spawn(Owner::Harness, changes.clone().torment(border, until));
         }
         self.world.spawn(Owner::Harness, changes.clone().verify(until));
+
         let network = self.cluster.network().clone();
         let victim = Arc::new(self.cluster.clone());
-        faults::torment(self.world.clone(), network, victim, kinds, self.world.now() + lasts).await;
+        faults::torment(self.world.clone(), network, victim, kinds, self.world.now() + duration).await;
         long_faults.await;
+
         self.workload.stop();
         let settled = self.retry_on_each_node(move |_| Box::pin(std::future::ready(changes.settled()))).await;
         if let Err(reason) = settled {
             self.world.fail(reason);
         }
+
         if self.last_blow {
             self.crash_hibernated_leader().await;
         }
+
         let workload = self.workload.clone();
         let world = self.world.clone();
         let verdict = self.retry_on_each_node(move |client| workload.clone().judge(client, world.clone())).await;
@@ -526,22 +537,23 @@ impl<S: SystemUnderTest> Scenario<S> {
     /// Retries `attempt` on one node after the other until it succeeds. Use it only while no faults are injected,
     /// because a crash of the node would lose the attempt.
     async fn retry_on_each_node<T>(&self, attempt: impl Fn(S::Client) -> BoxFuture<'static, Result<T, String>>) -> T {
-        let give_up = self.world.now() + SETTLE;
-        let mut turn = 0;
+        let deadline = self.world.now() + SETTLE;
+        let mut attempts = 0;
         loop {
-            let result = match self.cluster.client(turn % self.node_count) {
+            let result = match self.cluster.client(attempts % self.node_count) {
                 Some(client) => attempt(client).await,
                 None => Err("the node is not ready".into()),
             };
             match result {
                 Ok(value) => return value,
-                Err(reason) if self.world.now() > give_up => {
+                Err(reason) if self.world.now() > deadline => {
                     self.world.fail(format!("the cluster does not settle: {reason}"));
                     std::future::pending::<()>().await;
                 }
                 Err(reason) => tracing::debug!(now = ?self.world.now(), reason, "the harness tries again"),
             }
-            turn += 1;
+
+            attempts += 1;
             self.world.sleep(Owner::Harness, RETRY_PAUSE).await;
         }
     }

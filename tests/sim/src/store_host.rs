@@ -110,7 +110,7 @@ impl StoreHost {
         let applier = Applier::new(Arc::new(drivers.machine.engine.clone()), core.config());
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
         let rng = drivers.rng.clone();
-        let busy = HostState {
+        let state = HostState {
             router: ApplyRouter::new(core.config()),
             background_applies: VecDeque::new(),
             core,
@@ -125,6 +125,7 @@ impl StoreHost {
             hibernated_regions: BTreeSet::new(),
             rng,
         };
+
         let engine = Arc::new(drivers.machine.engine.clone());
         let log = drivers.machine.log.clone();
         let snapshots = SnapshotDriver::new(engine, log, drivers.transport.clone(), handle.clone());
@@ -133,9 +134,10 @@ impl StoreHost {
             applier,
             snapshots,
             failure_detection_time: silence,
-            state: Mutex::new(busy),
+            state: Mutex::new(state),
             drivers,
         });
+
         let waker = Arc::downgrade(&host);
         host.handle.set_waker(move || {
             if let Some(host) = waker.upgrade() {
@@ -171,22 +173,26 @@ impl StoreHost {
         let store = self.handle.store();
         let now = self.drivers.machine.clock.now();
         raft_checker.stirs(store, world.now());
-        let mut rulings = Vec::new();
+
+        let mut verdicts = Vec::new();
         for status in self.handle.statuses() {
             let view = &status.view;
             let leads = view.role == Role::Leader;
             let lease = view.lease_until.filter(|_| leads).map(|until| self.drivers.machine.clock.true_time(until));
-            rulings.push(raft_checker.lease(&view.region, store, world.now(), lease));
-            let fell = {
+            verdicts.push(raft_checker.lease(&view.region, store, world.now(), lease));
+
+            let fell_asleep = {
                 let asleep = &mut self.state.lock().hibernated_regions;
-                let was = if view.asleep { !asleep.insert(view.region.id) } else { asleep.remove(&view.region.id) };
-                view.asleep && !was
+                let was_asleep =
+                    if view.asleep { !asleep.insert(view.region.id) } else { asleep.remove(&view.region.id) };
+                view.asleep && !was_asleep
             };
-            world.count("regions that fell asleep", u64::from(fell));
+            world.count("regions that fell asleep", u64::from(fell_asleep));
+
             if !leads {
                 continue;
             }
-            rulings.push(raft_checker.leads(view.region.id, view.term, store));
+            verdicts.push(raft_checker.leads(view.region.id, view.term, store));
             if self.state.lock().last_leader_terms.insert(view.region.id, view.term) != Some(view.term) {
                 world.count("elections", 1);
             }
@@ -194,7 +200,10 @@ impl StoreHost {
                 world.count("lease expiries", 1);
             }
         }
-        rulings.into_iter().filter_map(Result::err).for_each(|reason| world.fail(reason));
+
+        for reason in verdicts.into_iter().filter_map(Result::err) {
+            world.fail(reason);
+        }
     }
 
     fn schedule(
@@ -224,34 +233,41 @@ impl StoreHost {
         let events = self.handle.take_events();
         let now = self.drivers.machine.clock.now();
         let mut effects: Effects = {
-            let mut busy = self.state.lock();
-            busy.turn_is_due = false;
-            busy.core.turn(now, events)
+            let mut state = self.state.lock();
+            state.turn_is_due = false;
+            state.core.turn(now, events)
         };
+
         if let Some(region) = effects.lost_log {
             let store = self.handle.store();
             self.drivers.world.fail(format!("the log of {region} on {store} lacks entries that it has acknowledged"));
         }
+
         self.handle.answer(&mut effects);
         self.schedule_append_flush();
         self.report_leaders();
-        effects.log.iter().for_each(|write| self.check_log_write(write));
+
+        if let Some(write) = &effects.log {
+            self.check_log_write(write);
+        }
         for (store, messages) in std::mem::take(&mut effects.sends) {
             self.drivers.transport.send(store, messages);
         }
         {
-            let mut busy = self.state.lock();
-            busy.queued_writes.extend(effects.log);
-            busy.queued_applies.extend(effects.apply);
+            let mut state = self.state.lock();
+            state.queued_writes.extend(effects.log);
+            state.queued_applies.extend(effects.apply);
             for task in std::mem::take(&mut effects.snapshots) {
                 let taking = matches!(task, SnapshotTask::Take(_) | SnapshotTask::Refuse(_));
-                busy.snapshot_queues[usize::from(taking)].tasks.push_back(task);
+                state.snapshot_queues[usize::from(taking)].tasks.push_back(task);
             }
         }
+
         self.start_log_writes();
         self.schedule_apply();
         self.start_next_snapshot_task(0);
         self.start_next_snapshot_task(1);
+
         if effects.maintenance {
             let time = self.drivers.machine.disk.sync_time();
             self.schedule(time, "upkeep", 0, |host| {
@@ -280,22 +296,24 @@ impl StoreHost {
     /// Starts all waiting log writes, unless a write is already in flight.
     fn start_log_writes(self: &Arc<Self>) {
         let writes = {
-            let mut busy = self.state.lock();
-            if busy.writing || busy.queued_writes.is_empty() {
+            let mut state = self.state.lock();
+            if state.writing || state.queued_writes.is_empty() {
                 return;
             }
-            busy.writing = true;
-            std::mem::take(&mut busy.queued_writes)
+            state.writing = true;
+            std::mem::take(&mut state.queued_writes)
         };
         if self.drivers.machine.disk.has_failed() {
             // The disk has failed, so this write never completes. The fault injector will crash the node.
             return;
         }
+
         let last = writes.last().expect("some wait").sequence;
         let sync = writes.iter().any(|write| write.sync);
         for write in writes {
             self.drivers.machine.log.write(write.batch, false).expect("memory does not fail");
         }
+
         let time = if sync { self.drivers.machine.disk.sync_time() } else { Duration::from_micros(5) };
         self.schedule(time, "log written", last, move |host| {
             if sync {
@@ -310,13 +328,14 @@ impl StoreHost {
     /// Schedules applying all queued Raft entries after a random delay, unless an apply round is already running.
     fn schedule_apply(self: &Arc<Self>) {
         let after = {
-            let mut busy = self.state.lock();
-            if busy.applying || busy.queued_applies.is_empty() {
+            let mut state = self.state.lock();
+            if state.applying || state.queued_applies.is_empty() {
                 return;
             }
-            busy.applying = true;
-            busy.rng.random_range(Duration::ZERO..APPLY_MAX)
+            state.applying = true;
+            state.rng.random_range(Duration::ZERO..APPLY_MAX)
         };
+
         self.schedule(after, "apply", 0, |host| {
             let (inline, was_idle) = {
                 let mut state = host.state.lock();
@@ -329,6 +348,7 @@ impl StoreHost {
                 state.applying = false;
                 (routed.inline, was_idle)
             };
+
             if was_idle {
                 host.schedule_background_apply();
             } else {
@@ -393,15 +413,16 @@ impl StoreHost {
     /// Begins the next queued task of one of the store's simulated Raft snapshot threads.
     fn start_next_snapshot_task(self: &Arc<Self>, thread: usize) {
         let (task, after) = {
-            let mut busy = self.state.lock();
-            let work = &mut busy.snapshot_queues[thread];
+            let mut state = self.state.lock();
+            let work = &mut state.snapshot_queues[thread];
             if work.busy {
                 return;
             }
             let Some(task) = work.tasks.pop_front() else { return };
             work.busy = true;
-            (task, busy.rng.random_range(Duration::ZERO..MAKE_MAX))
+            (task, state.rng.random_range(Duration::ZERO..MAKE_MAX))
         };
+
         self.schedule(after, "snapshot task", thread as u64, move |host| match host.snapshots.start(task) {
             Some(taking) => {
                 host.drivers.raft_checker.takes_snapshot(host.handle.store());
@@ -444,15 +465,17 @@ impl StoreHost {
                 // Recreating an existing Raft log would lose the votes and entries that the replica has acknowledged.
                 world.fail(format!("{region}: {} begins a log anew that exists", self.handle.store()));
             }
+
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {
                 // Only membership changes matter here. Skip other entries that use Raft's `context` field, such as
                 // region merges.
                 let Ok(membership) = wire::Membership::decode(&*entry.context) else { continue };
                 let peers: Vec<_> = membership.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {
-                    let at = (*region, LogIndex(entry.index), Term(entry.term));
-                    let ruling = raft_checker.proposes_voters(at, &peers, world.now(), silence);
-                    ruling.unwrap_or_else(|reason| world.fail(reason));
+                    let position = (*region, LogIndex(entry.index), Term(entry.term));
+                    if let Err(reason) = raft_checker.proposes_voters(position, &peers, world.now(), silence) {
+                        world.fail(reason);
+                    }
                 }
             }
         }

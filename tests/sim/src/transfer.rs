@@ -55,6 +55,7 @@ impl Transfer {
             Ok(())
         })
         .await?;
+
         while let Some(mut block) = snapshot.next_block().map_err(|e| e.to_string())? {
             if self.network.bends() {
                 self.world.count("snapshot blocks bent", 1);
@@ -66,6 +67,7 @@ impl Transfer {
             })
             .await?;
         }
+
         self.call_receiver("snapshot ends", move || slot.lock().take().ok_or("it was broken off")?.finish()).await
     }
 

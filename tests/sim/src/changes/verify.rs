@@ -41,6 +41,7 @@ impl RegionChanger {
             if led_regions.is_empty() {
                 continue;
             }
+
             let led_region = &led_regions[rng.random_range(0..led_regions.len())];
             let id = rng.random();
             let hashes = self.hash_replicas(led_region, id).await;
@@ -74,6 +75,7 @@ impl RegionChanger {
         // Ignore the result of proposing the entry. Even after an error, the replicas may have applied it and hashed
         // their data.
         let _ = select(pin!(marking), pin!(self.world.sleep(Owner::Harness, PATIENCE))).await;
+
         let end = self.world.now() + LOOK_FOR;
         let mut hashes = BTreeMap::new();
         loop {
@@ -97,6 +99,7 @@ fn first_difference(hashes: &BTreeMap<StoreId, HashedReplica>) -> Option<String>
             let b = (other.index, &other.region);
             return Some(format!("{id}: one mark is {a:?} on {first_store} and {b:?} on {store}"));
         }
+
         let (Ok(a), Ok(b)) = (&first.tree, &other.tree) else { continue };
         let ranges: Vec<KeyRange> = differences(a, b);
         if !ranges.is_empty() {

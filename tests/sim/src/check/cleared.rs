@@ -84,7 +84,7 @@ struct ElementLifetime {
 
 /// Checks all reads. The error describes the first impossible one.
 pub fn check(history: &History) -> Result<(), String> {
-    let lives: BTreeMap<u64, ElementLifetime> =
+    let lifetimes: BTreeMap<u64, ElementLifetime> =
         history.added.iter().map(|(element, span)| (*element, element_lifetime(history, *element, *span))).collect();
     for observation in &history.looks {
         let span = observation.span;
@@ -97,17 +97,18 @@ pub fn check(history: &History) -> Result<(), String> {
             if history.added.get(element).is_none_or(|added| added.called > answered) {
                 return Err(format!("a look at {:?} saw {element}, which nobody had added", span.called));
             }
-            let gone = lives[element].gone_from;
+            let gone = lifetimes[element].gone_from;
             if seen.contains(element) && gone < span.called {
                 return Err(format!("a look at {:?} saw {element}, which was cleared away by {gone:?}", span.called));
             }
         }
+
         let missing = |(element, lifetime): &(&u64, &ElementLifetime)| {
             let came = lifetime.certain_from < span.called
                 || (!lifetime.with_emptying && observation.journal.contains(element));
             came && answered < lifetime.maybe_gone_from && !seen.contains(element)
         };
-        if let Some((element, lifetime)) = lives.iter().find(missing) {
+        if let Some((element, lifetime)) = lifetimes.iter().find(missing) {
             return Err(format!(
                 "a look at {:?} did not see {element}, which came after {:?} and was not cleared away since",
                 span.called, lifetime.possible_from
@@ -126,6 +127,7 @@ fn element_lifetime(history: &History, element: u64, span: Span) -> ElementLifet
     // An unanswered insert may never take effect, or may do so after any clear.
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();
+
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
     let mut lifetime = ElementLifetime {
         with_emptying,
@@ -134,6 +136,7 @@ fn element_lifetime(history: &History, element: u64, span: Span) -> ElementLifet
         maybe_gone_from: Duration::MAX,
         gone_from: Duration::MAX,
     };
+
     // If one transaction both clears the set and inserts an element, that element survives the clearing.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);

@@ -23,6 +23,7 @@ pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
     };
     let mut answered: Vec<(Duration, Duration, u64)> = increments.iter().filter_map(done).collect();
     let unknown = increments.iter().filter(|increment| increment.answered.is_none()).count() as u64;
+
     let values: BTreeSet<u64> = answered.iter().map(|(_, _, value)| *value).collect();
     if values.len() != answered.len() {
         return Err(format!("{} increments saw only {} different values", answered.len(), values.len()));
@@ -36,19 +37,21 @@ pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
             answered.len()
         ));
     }
+
     // Check real-time order: an increment must return a higher value than every increment that was answered before it
     // began.
     answered.sort_unstable();
     let mut ends: Vec<(Duration, u64)> = answered.iter().map(|(_, at, value)| (*at, *value)).collect();
     ends.sort_unstable();
     let mut ends = ends.into_iter().peekable();
-    let mut most = 0;
+
+    let mut highest = 0;
     for (called, _, value) in answered {
         while let Some((_, ended)) = ends.next_if(|(at, _)| *at < called) {
-            most = most.max(ended);
+            highest = highest.max(ended);
         }
-        if value <= most {
-            return Err(format!("an increment called at {called:?} saw {value}, {most} had been answered before"));
+        if value <= highest {
+            return Err(format!("an increment called at {called:?} saw {value}, {highest} had been answered before"));
         }
     }
     Ok(())

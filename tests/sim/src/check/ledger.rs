@@ -58,11 +58,13 @@ pub fn check_end(
     if let Some(id) = records.keys().find(is_unaccounted) {
         return Err(format!("transfer {id} is there and nobody committed it"));
     }
+
     let mut expected: BTreeMap<u64, i128> = balances.keys().map(|&a| (a, i128::from(initial))).collect();
     for transfer in records.values() {
         *expected.entry(transfer.from).or_default() -= i128::from(transfer.amount);
         *expected.entry(transfer.to).or_default() += i128::from(transfer.amount);
     }
+
     for (account, balance) in balances {
         if expected[account] != i128::from(*balance) {
             return Err(format!("account {account} holds {balance}, its transfers say {}", expected[account]));

@@ -47,18 +47,20 @@ impl PdInvariantChecker {
         if answer.pd_term == 0 || !answer.refusal.is_empty() {
             return Ok(());
         }
-        let mut seen = self.0.lock();
+
+        let mut state = self.0.lock();
         if request.listen_ms == 0 {
             let store = request.store.as_ref().and_then(|s| s.store.as_ref()).map_or(0, |s| s.id);
-            seen.last_heartbeats.insert((pd, StoreId(store)), world.now());
+            state.last_heartbeats.insert((pd, StoreId(store)), world.now());
             let regions = request.regions.iter().filter_map(|r| Region::try_from(r.region.clone()?).ok());
-            seen.regions.extend(regions.map(|r| (r.id, r)));
+            state.regions.extend(regions.map(|r| (r.id, r)));
         }
+
         for step in &answer.steps {
             match &step.kind {
                 Some(Kind::ChangePeers(_)) => {
                     world.count("memberships changed by PD", 1);
-                    seen.check_step(world.now(), pd, step)?;
+                    state.check_step(world.now(), pd, step)?;
                 }
                 Some(Kind::TransferLeader(_)) => world.count("leaders moved by PD", 1),
                 Some(Kind::Split(_)) => world.count("splits by PD", 1),
@@ -77,6 +79,7 @@ impl Observations {
         if step.epoch.map(Epoch::from) != Some(region.epoch) {
             return Ok(());
         }
+
         let mut up = BTreeSet::new();
         let mut down = BTreeSet::new();
         for change in &change.changes {
@@ -89,25 +92,26 @@ impl Observations {
         if up.is_empty() && down.is_empty() {
             return Ok(());
         }
+
         let votes = |p: &&Peer| {
-            let does = matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter);
-            (does && !down.contains(&p.id)) || up.contains(&p.id)
+            let is_voter = matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter);
+            (is_voter && !down.contains(&p.id)) || up.contains(&p.id)
         };
-        let lives = |p: &&Peer| {
+        let is_alive = |p: &&Peer| {
             let heartbeat = self.last_heartbeats.get(&(pd, p.store));
             p.store == pd || heartbeat.is_some_and(|at| now.saturating_sub(*at) <= HEARD_WITHIN)
         };
+
         let voters: Vec<_> = region.peers.iter().filter(votes).collect();
-        let alive = voters.iter().filter(|p| lives(p)).count();
+        let alive = voters.iter().filter(|p| is_alive(p)).count();
         let quorum = voters.len() / 2 + 1;
         if alive < quorum {
-            Err(format!(
+            return Err(format!(
                 "PD on {pd} removes below quorum: {} would have {} voters, {alive} of them alive as far as it can know",
                 region.id,
                 voters.len()
-            ))
-        } else {
-            Ok(())
+            ));
         }
+        Ok(())
     }
 }

@@ -107,16 +107,18 @@ impl RaftInvariantChecker {
     /// Records that `store` holds a region's leader lease until `until` (`None`: no lease). Both times are simulation
     /// time, not a node's clock. Fails if another store's lease overlaps.
     pub fn lease(&self, region: &Region, store: StoreId, now: Duration, until: Option<Duration>) -> Result<(), String> {
-        let mut seen = self.0.lock();
+        let mut state = self.0.lock();
         let key = (region.id, store);
         let Some(until) = until.filter(|until| *until > now) else {
-            seen.leases.remove(&key);
+            state.leases.remove(&key);
             return Ok(());
         };
-        seen.leases.retain(|_, lease| lease.expires_at > now);
-        seen.leases.insert(key, Lease { range: region.range.clone(), expires_at: until });
+
+        state.leases.retain(|_, lease| lease.expires_at > now);
+        state.leases.insert(key, Lease { range: region.range.clone(), expires_at: until });
+
         let covers = |lease: &Lease| lease.range.intersect(&region.range).is_some();
-        match seen.leases.iter().find(|((_, other), lease)| *other != store && covers(lease)) {
+        match state.leases.iter().find(|((_, other), lease)| *other != store && covers(lease)) {
             None => Ok(()),
             Some(((id, other), lease)) => Err(format!(
                 "{}: {store} has the lease until {until:?}, and {other} that of {id} until {:?}",
@@ -139,19 +141,19 @@ impl RaftInvariantChecker {
         now: Duration,
         silence: Duration,
     ) -> Result<(), String> {
-        let mut seen = self.0.lock();
-        if !seen.checked_conf_changes.insert((region, index, term)) {
+        let mut state = self.0.lock();
+        if !state.checked_conf_changes.insert((region, index, term)) {
             return Ok(());
         }
+
         let voters: Vec<_> =
             peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).collect();
-        let alive = |p: &&&Peer| seen.last_activity.get(&p.store).is_some_and(|at| now < *at + silence);
+        let alive = |p: &&&Peer| state.last_activity.get(&p.store).is_some_and(|at| now < *at + silence);
         let living = voters.iter().filter(alive).count();
-        if living > voters.len() / 2 {
-            Ok(())
-        } else {
-            Err(format!("{region}: of the voters-to-be {voters:?} only {living} live"))
+        if living <= voters.len() / 2 {
+            return Err(format!("{region}: of the voters-to-be {voters:?} only {living} live"));
         }
+        Ok(())
     }
 
     /// Records that `store` has crashed, which ends its leases.

@@ -93,9 +93,11 @@ impl FileDamage {
         let nodes = self.cluster.machines.len();
         let absent = (victim + 1) % nodes;
         let holder = (victim + 2) % nodes;
+
         let image = self.cluster.machines.image(victim);
         self.isolate(absent).await;
         let Some(identity) = self.identity(victim) else { return };
+
         self.cluster.world.count("logs cut", 1);
         self.cluster.crash(victim);
         self.cluster.machines.cut_back(victim, image);
@@ -104,6 +106,7 @@ impl FileDamage {
         {
             self.replace_store(victim, identity);
         }
+
         self.cluster.boot(victim);
         self.isolate(holder).await;
     }

@@ -220,6 +220,7 @@ impl<S: SystemUnderTest> Cluster<S> {
             let incarnation = callee.upgrade().and_then(|cluster| cluster.incarnation(to))?;
             Some(serve(incarnation).await)
         });
+
         match select(pin!(answer), pin!(self.world.sleep(owner, limit))).await {
             Either::Left((Ok(Some(answer)), _)) => Ok(answer),
             Either::Left((Err(CallFailure::Unreachable), _)) => Err(CallFailure::Unreachable),

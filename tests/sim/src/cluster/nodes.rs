@@ -198,6 +198,7 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
         let clock = machine.clock.clone();
         let mut rng = cluster.world.rng(&format!("node {owner:?}"));
         let config = Self::config(cluster, from, &mut rng);
+
         let world = cluster.world.clone();
         let weak = Arc::downgrade(cluster);
         let disk = machine.disk.clone();
@@ -207,8 +208,12 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
             seed: rng.random(),
             machine,
         };
+
         let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
-        (0..cluster.nodes()).for_each(|to| cluster.network().set_relay(from, to, None));
+        for to in 0..cluster.nodes() {
+            cluster.network().set_relay(from, to, None);
+        }
+
         let drivers = Drivers {
             engine: Arc::new(runner.machine.engine.clone()),
             log: runner.machine.log.clone(),
@@ -318,6 +323,7 @@ impl<T: Application> SimRpc<T> {
         let unreachable = || CallError::Unreachable(format!("{address} refuses connections"));
         let cluster = self.cluster.upgrade().ok_or_else(unreachable)?;
         let to = index_of(address).ok_or_else(unreachable)?;
+
         let answer = cluster.call(self.from, self.owner, to, label, limit, |incarnation| serve(incarnation.node)).await;
         answer.map_err(|failure| match failure {
             CallFailure::Unreachable => unreachable(),
@@ -400,13 +406,16 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// Spawns a task that adds the node's counters of garbage collection and of local reads to the coverage report.
 fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
-    let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));
-    counted.spawn(owner, async move {
+    let node = Arc::downgrade(node);
+    let world = world.clone();
+
+    world.clone().spawn(owner, async move {
         let mut before = [0; 8];
         loop {
             world.sleep(owner, COUNT_EVERY).await;
             let Some(node) = node.upgrade() else { return };
             let Some(service) = node.kv_service() else { return };
+
             let past = service.past_reads();
             let cached = service.cached_reads();
             let counters = [
@@ -419,6 +428,7 @@ fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
                 ("cached gets at followers", &cached.follower_gets),
                 ("cached scans at followers", &cached.follower_scans),
             ];
+
             for ((counter_name, counter), before) in counters.into_iter().zip(&mut before) {
                 let now = counter.load(Ordering::Relaxed);
                 world.count(counter_name, now - std::mem::replace(before, now));
@@ -428,8 +438,8 @@ fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
 }
 
 /// Updates the coverage report's counters for one kv request that was sent over the network.
-fn count_kv_request(world: &World, asked: &Asked, answered: &Answered) {
-    match (asked, answered) {
+fn count_kv_request(world: &World, request: &Asked, response: &Answered) {
+    match (request, response) {
         (Asked::Prewrite(_), Answered::Prewrite(p)) if p.one_pc_commit_ts != 0 => {
             world.count("commits in one phase", 1)
         }

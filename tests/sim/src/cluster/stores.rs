@@ -235,6 +235,7 @@ impl Registers for StoresClient {
             let node = (self.node + attempt) % self.cluster.machines.len();
             let world = self.cluster.world.clone();
             let Some(target) = self.locate_region(node, register).await else { continue };
+
             let read = self.call_on_node(node, move |handle| async move {
                 match handle.try_snapshot(&target) {
                     Some(answer) => {
@@ -247,6 +248,7 @@ impl Registers for StoresClient {
                     }
                 }
             });
+
             match read.await {
                 Some(Ok(snapshot)) => {
                     let value = snapshot.engine.get(Cf::Data, &register_key(register)).expect("memory does not fail");

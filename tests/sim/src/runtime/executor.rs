@@ -92,6 +92,7 @@ impl Executor {
                 ready.remove(&id);
                 id
             };
+
             let Some((mut task, waker)) = self.take(id) else { continue };
             let waker = Waker::from(waker);
             let polled = catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker))));

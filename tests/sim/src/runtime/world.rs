@@ -221,6 +221,7 @@ impl World {
             if done() {
                 return Ok(());
             }
+
             let Some(fire) = self.pop_event(limit)? else { continue };
             if let Err(panic) = catch_unwind(AssertUnwindSafe(fire)) {
                 self.fail(format!("an event panicked: {}", panic_message(&*panic)));
@@ -241,11 +242,13 @@ impl World {
         let Some(((at, _, _), event)) = state.events.pop_first() else {
             return Err("nothing is left to happen, and the run is not done: a task waits for ever".into());
         };
+
         state.fired_count += 1;
         if at > limit || state.fired_count > EVENTS_MAX {
             return Err(format!("not done after {at:?} of virtual time and {} events", state.fired_count));
         }
         state.now = at;
+
         if !state.is_alive(event.owner) {
             // Release the lock first: dropping the event may run destructors that call back into the world.
             drop(state);
@@ -259,6 +262,7 @@ impl World {
             state.push_event(until, event);
             return Ok(None);
         }
+
         let owner = match event.owner {
             Owner::Harness => u64::MAX,
             Owner::Node(node, _) => node as u64,

@@ -86,6 +86,7 @@ impl Connection {
         if paid.rows.is_empty() {
             return Ok(None);
         }
+
         // Alternate between a prepared statement and plain text with the values inlined.
         match id % 2 {
             0 => self.run(statements_for(to).credit, &[amount as i64, to as i64]).await?,
@@ -94,6 +95,7 @@ impl Connection {
                 self.query(&text).await?
             }
         };
+
         self.run(statements_for(from).insert_transfer, &[id as i64, amount as i64, from as i64, to as i64]).await?;
         Ok(Some(()))
     }

@@ -66,15 +66,16 @@ impl AdvisoryLocks {
         name: i64,
         locks: &Arc<SessionAdvisoryLocks>,
     ) {
-        let mut inside = self.holders.lock();
-        inside.retain(|other| other.liveness.strong_count() > 0);
-        let against = |other: &&LockHolder| other.name == name && !(other.shared && request.shared);
-        if inside.iter().filter(against).any(LockHolder::may_hold_lock) {
+        let mut holders = self.holders.lock();
+        holders.retain(|other| other.liveness.strong_count() > 0);
+        let conflicts = |other: &&LockHolder| other.name == name && !(other.shared && request.shared);
+        if holders.iter().filter(conflicts).any(LockHolder::may_hold_lock) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
+
         let locks = Arc::clone(locks);
         let liveness = Arc::downgrade(liveness);
-        inside.push(LockHolder { name, shared: request.shared, locks, liveness });
+        holders.push(LockHolder { name, shared: request.shared, locks, liveness });
     }
 
     fn record_release(&self, liveness: &Arc<()>) {
@@ -90,6 +91,7 @@ impl AdvisoryLocks {
         let locks = Arc::clone(connection.session().backend().advisory());
         locks.check()?;
         locks.set_timeout(Some(PATIENCE));
+
         let name = environment.rng.random_range(0..NAMES);
         let shared = environment.rng.random_bool(0.3);
         let wait = environment.rng.random_bool(0.7);
@@ -98,6 +100,7 @@ impl AdvisoryLocks {
         if !locks.take(request.clone()).await? {
             return Ok("advisory locks of somebody else");
         }
+
         let liveness = Arc::new(());
         self.record_acquire(&environment.world, &liveness, &request, name, &locks);
         let hold_time = if environment.rng.random_bool(0.5) {
@@ -106,6 +109,7 @@ impl AdvisoryLocks {
             environment.rng.random_range(Duration::ZERO..HELD_MAX)
         };
         environment.world.sleep(environment.owner, hold_time).await;
+
         let still_held = locks.check();
         self.record_release(&liveness);
         still_held?;

@@ -167,6 +167,7 @@ impl Connection {
                 _ => {}
             }
         }
+
         self.had_warning = !self.session.take_notices().is_empty();
         Ok(answer)
     }

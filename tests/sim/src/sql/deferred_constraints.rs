@@ -55,6 +55,7 @@ fn random_action(rng: &mut impl Rng) -> Action {
         1 => "BEGIN ISOLATION LEVEL SERIALIZABLE",
         _ => "BEGIN",
     };
+
     match rng.random_range(0..30) {
         0..6 => Action::One("seats added", (ADD, vec![a, x, y])),
         6..9 => Action::One("seats removed", (REMOVE, vec![a])),
@@ -96,6 +97,7 @@ impl Connection {
         let rows = self.run(SEEN, &[0, ROWS]).await;
         self.query("ROLLBACK").await?;
         let rows = rows?.rows;
+
         let shared = |at: usize| {
             let mut seen = BTreeSet::new();
             rows.iter().any(|row| !seen.insert(row[at]))
@@ -114,11 +116,12 @@ async fn check_no_duplicates(client: &mut SqlClient, world: &World) -> Result<()
 async fn run_action(
     client: &mut SqlClient,
     environment: &mut SessionEnvironment,
-    deed: Action,
+    action: Action,
 ) -> Result<&'static str, SqlError> {
-    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     let put_off = environment.rng.random();
-    match deed {
+
+    match action {
         Action::One(description, (statement, params)) => {
             client.connection()?.run(statement, &params).await?;
             Ok(description)
@@ -129,7 +132,7 @@ async fn run_action(
                 connection.give_up().await;
                 return Err(error);
             }
-            environment.world.sleep(environment.owner, thought).await;
+            environment.world.sleep(environment.owner, think_time).await;
             connection.commit().await?;
             Ok(description)
         }

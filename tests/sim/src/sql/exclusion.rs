@@ -69,7 +69,8 @@ impl SessionActions for ExclusionWorkload {
         let begin = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "BEGIN ISOLATION LEVEL SERIALIZABLE"];
         let begin = begin[environment.rng.random_range(0..3)];
         let action = environment.rng.random_range(0..10);
-        let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+        let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+
         match action {
             0..2 => client.connection()?.run(statement, &row).await.map(|_| "bookings written"),
             2..4 => client.connection()?.run(REMOVE, &[id]).await.map(|_| "bookings removed"),
@@ -79,7 +80,7 @@ impl SessionActions for ExclusionWorkload {
                     connection.give_up().await;
                     return Err(error);
                 }
-                environment.world.sleep(environment.owner, thought).await;
+                environment.world.sleep(environment.owner, think_time).await;
                 connection.commit().await.map(|_| "bookings written in transactions")
             }
             _ => check_no_overlap(client, &environment.world).await.map(|()| "bookings seen"),

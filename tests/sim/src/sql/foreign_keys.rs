@@ -86,6 +86,7 @@ fn random_action(rng: &mut impl Rng) -> Action {
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
+
     match rng.random_range(0..40) {
         0..5 => Action::One("children added", table.insert, [child, parent], 2),
         5..11 => {
@@ -184,10 +185,10 @@ async fn check_no_orphans(client: &mut SqlClient, world: &World) -> Result<(), S
 async fn run_action(
     client: &mut SqlClient,
     environment: &mut SessionEnvironment,
-    deed: Action,
+    action: Action,
 ) -> Result<&'static str, SqlError> {
-    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-    match deed {
+    let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    match action {
         Action::One(description, statement, params, count) => {
             client.connection()?.run(statement, &params[..count]).await?;
             Ok(description)
@@ -195,7 +196,7 @@ async fn run_action(
         Action::Many(description, statements) => {
             client
                 .connection()?
-                .run_and_commit(&statements, environment.world.sleep(environment.owner, thought))
+                .run_and_commit(&statements, environment.world.sleep(environment.owner, think_time))
                 .await?;
             Ok(description)
         }

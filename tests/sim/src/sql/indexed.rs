@@ -216,6 +216,7 @@ impl SessionActions for IndexWorkload {
             built?;
             return Ok(if way == RebuildMethod::Concurrently { "indexes built concurrently" } else { "indexes built" });
         }
+
         match environment.rng.random_range(0..24) {
             0..8 => check_index(client, &environment.world).await.map(|()| "looks by key and by index"),
             8..12 => {
@@ -234,10 +235,14 @@ impl SessionActions for IndexWorkload {
                 // Replace one item by a delete and an insert, which works whether or not it exists.
                 let (_, new, _) = self.random_insert(&mut environment.rng);
                 writes.extend([(REMOVE, [new[0], 0], 1), (ADD, new, 2)]);
+
                 let long = environment.rng.random_bool(0.015);
-                let thought = if long { LONG_THOUGHT } else { Duration::ZERO..THOUGHT_MAX };
-                let thought = environment.rng.random_range(thought);
-                client.connection()?.write_items(&writes, environment.world.sleep(environment.owner, thought)).await?;
+                let think_time = if long { LONG_THOUGHT } else { Duration::ZERO..THOUGHT_MAX };
+                let think_time = environment.rng.random_range(think_time);
+                client
+                    .connection()?
+                    .write_items(&writes, environment.world.sleep(environment.owner, think_time))
+                    .await?;
                 Ok(if long { "items written with long thought" } else { "items written in transactions" })
             }
         }

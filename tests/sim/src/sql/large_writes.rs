@@ -93,13 +93,17 @@ impl SessionActions for LargeWriteWorkload {
         let connection = client.connection()?;
         let SessionEnvironment { world, owner, rng } = environment;
         if rng.random_bool(0.4) {
-            check_totals(connection).await?.unwrap_or_else(|fault| world.fail(fault));
+            if let Err(fault) = check_totals(connection).await? {
+                world.fail(fault);
+            }
             return Ok("totals checked");
         }
+
         let (name, statements) = WRITES[if rng.random_bool(0.2) { 0 } else { rng.random_range(0..WRITES.len()) }];
         if let [statement] = statements {
             return Ok(if connection.query(statement).await?.changed() > 0 { name } else { "writes without rows" });
         }
+
         connection.query(&format!("BEGIN ISOLATION LEVEL {}", LEVELS[rng.random_range(0..LEVELS.len())])).await?;
         let lot = rng.random_range(0..LOTS).to_string();
         for statement in statements {
@@ -108,6 +112,7 @@ impl SessionActions for LargeWriteWorkload {
                 return Err(error);
             }
         }
+
         world.sleep(*owner, rng.random_range(Duration::ZERO..HOLD_MAX)).await;
         connection.commit().await.map(|()| name)
     }

@@ -126,6 +126,7 @@ impl Migrations {
             rows.insert(id, vec![before, after]);
             (id, before, after)
         };
+
         let statements = match (before, after) {
             (None, _) => format!(
                 "INSERT INTO ledger (id, amount, tag) VALUES ({id}, {id}, {id}); INSERT INTO parts VALUES ({id})"
@@ -133,12 +134,13 @@ impl Migrations {
             (_, None) => format!("DELETE FROM ledger WHERE id = {id}; DELETE FROM parts WHERE id = {id}"),
             _ => format!("UPDATE ledger SET amount = {number}, tag = {number} WHERE id = {id}"),
         };
+
         let think = environment.world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..THINK_MAX));
-        let done = connection.run_in_transaction(&statements, think).await;
-        if !done.as_ref().is_err_and(is_commit_unknown) {
-            self.0.lock().rows.insert(id, vec![if done.is_ok() { after } else { before }]);
+        let result = connection.run_in_transaction(&statements, think).await;
+        if !result.as_ref().is_err_and(is_commit_unknown) {
+            self.0.lock().rows.insert(id, vec![if result.is_ok() { after } else { before }]);
         }
-        done.map(|()| "rows written")
+        result.map(|()| "rows written")
     }
 
     async fn migrate(
@@ -205,10 +207,12 @@ impl Migrations {
             format!("SELECT DISTINCT {} FROM ledger", column.map_or("0".to_owned(), |number| format!("c{number}")));
         let keys = ["ledger", "parts", "mirror"].map(|table| format!("SELECT id FROM {table} ORDER BY 1"));
         let queries = [LOCK_LEDGER, &keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults];
+
         let read = connection.read_in_snapshot(queries).await;
         if read.as_ref().is_err_and(|error| error.sqlstate.0.starts_with("42")) {
             world.fail(format!("a gateway misses a part of the schema: {read:?}"));
         }
+
         let [_, ledger, parts, mirror, switch, defaults] = read?;
         let is_on = switch == [[1]];
         if parts != ledger || (is_on && mirror != ledger) || defaults.iter().any(|row| row[0] != column.unwrap_or(0)) {
@@ -251,17 +255,19 @@ impl SessionActions for Migrations {
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
         let connection = client.connection()?;
-        let done = match environment.rng.random_range(0..20) {
+        let result = match environment.rng.random_range(0..20) {
             0..3 => self.migrate(connection, environment).await,
             3..5 => self.check_consistency(connection, &environment.world).await,
             5..7 => self.read_as_role(connection, &environment.world).await,
             _ => self.write(connection, environment).await,
         };
+
         // The workload never reuses a value of a unique column, so even a constraint violation (class 23) is a bug.
-        if let Some(error) = done.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX")) {
+        if let Some(error) = result.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX"))
+        {
             environment.world.fail(format!("{error}: {:?}", error.detail));
         }
-        done
+        result
     }
 
     fn refusal(error: &SqlError) -> &'static str {
@@ -271,6 +277,7 @@ impl SessionActions for Migrations {
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
         self.check_consistency(connection, world).await?;
+
         // Copy the expected rows before reading. A write that is still in flight may commit after the read's snapshot.
         let expected = self.0.lock().rows.clone();
         let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
@@ -278,10 +285,11 @@ impl SessionActions for Migrations {
             .read_in_snapshot([LOCK_LEDGER, "SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag])
             .await?;
         indexed.sort();
-        let found = BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1])));
+
+        let amounts = BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1])));
         world.count("operations judged", expected.len() as u64);
-        Ok(match expected.iter().find(|(id, may_be)| !may_be.contains(&found.get(id).copied())) {
-            Some((id, may_be)) => Err(format!("row {id} has {:?}, and not one of {may_be:?}", found.get(id))),
+        Ok(match expected.iter().find(|(id, may_be)| !may_be.contains(&amounts.get(id).copied())) {
+            Some((id, may_be)) => Err(format!("row {id} has {:?}, and not one of {may_be:?}", amounts.get(id))),
             None if indexed != rows => Err(format!("the index has {indexed:?}, the table {rows:?}")),
             None => Ok(()),
         })

@@ -140,10 +140,12 @@ impl Application for Gateways {
             };
             let gateway = Gateway::with_plant(config, bug.sql_bug());
             let sql_node = session::SqlNode::new(gateway.clone(), None);
+
             while let Err(error) = sql_node.start().await {
                 tracing::debug!(%error, "a gateway waits for the catalog");
                 world.sleep(owner, START_AGAIN).await;
             }
+
             node.serve_gateway(gateway);
             world.count("gateways started", 1);
             Ok(SqlClient::new(sql_node, node.client(), world))

@@ -177,6 +177,7 @@ impl Placement {
                 Ok(reason) => reason.unwrap_or("a session does not end".into()),
                 Err(error) => error.to_string(),
             };
+
             if world.now() > deadline {
                 return Err(reason);
             }
@@ -208,6 +209,7 @@ impl SessionActions for Placement {
         let rng = &mut environment.rng;
         let table = rng.random_range(0..TABLES);
         let commits = rng.random_bool(0.7);
+
         match rng.random_range(0..60) {
             0 => connection.set_policy(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,
             1..4 => connection.set_policy(table, rng.random_range(0..POLICIES.len()), commits).await,
@@ -215,7 +217,9 @@ impl SessionActions for Placement {
             _ => {
                 let id = rng.random_range(0..i64::MAX);
                 connection.query(&format!("INSERT INTO placed{table} VALUES ({id})")).await?;
-                self.acknowledged_rows.lock().extend((table < 2).then_some((table, id)));
+                if table < 2 {
+                    self.acknowledged_rows.lock().insert((table, id));
+                }
                 Ok("placed rows added")
             }
         }
@@ -229,6 +233,7 @@ impl SessionActions for Placement {
         if let Err(reason) = self.wait_for_convergence(client, world, None).await {
             return Ok(Err(reason));
         }
+
         let mut lost = self.acknowledged_rows.lock().clone();
         for table in 0..TABLES {
             for row in client.connection()?.query(&format!("SELECT id FROM placed{table}")).await?.rows {
@@ -238,6 +243,7 @@ impl SessionActions for Placement {
         if !lost.is_empty() {
             return Ok(Err(format!("acknowledged rows are lost: {lost:?}")));
         }
+
         let intent =
             client.connection()?.query(&format!("SELECT policy FROM intent WHERE subject = {CLUSTER}")).await?;
         let other = (intent.rows[0][0] as usize + 1) % CLUSTER_POLICIES;

@@ -92,6 +92,7 @@ impl SessionActions for PreparedWorkload {
         let connection = client.connection()?;
         // Otherwise all sessions could wait for prepared transactions, and none would finish them.
         connection.query("SET lock_timeout = '1s'").await?;
+
         let action = environment.rng.random_range(0..10);
         match action {
             0..4 => {

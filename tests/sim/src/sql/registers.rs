@@ -110,6 +110,7 @@ impl Registers for SqlClient {
                 connection.run(TABLES[register].insert, &[ROW, value as i64]).await.map(|_| ())
             }
         };
+
         match done.await {
             Ok(()) => WriteOutcome::Done,
             Err(error) if is_commit_unknown(&error) => WriteOutcome::Unknown,

@@ -174,6 +174,7 @@ impl Connection {
                 }
             }
         }
+
         if way == ClearMethod::Refill {
             for statement in ADD {
                 self.run(statement, &[element]).await?;
@@ -196,21 +197,23 @@ impl Schema {
         // Half of the transactions commit almost at once, and the others pause for a while first.
         let think = if environment.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
         let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..think));
+
         // Record the outcome as unknown first, because the session may crash at any point from here on.
         let span = Span { called: world.now(), answered: None };
         self.0.lock().history.added.insert(element, span);
+
         let added = connection.add(element as i64, think).await;
-        let mut notes = self.0.lock();
+        let mut state = self.0.lock();
         match added {
             Ok(()) => {
                 tracing::trace!(now = ?world.now(), called = ?span.called, element, "added");
                 world.count("elements added", 1);
-                notes.history.added.insert(element, Span { answered: Some(world.now()), ..span });
+                state.history.added.insert(element, Span { answered: Some(world.now()), ..span });
             }
             Err(error) if is_commit_unknown(&error) => world.count("commits of unknown outcome", 1),
             Err(error) => {
                 count_failure(world, &error, &format!("adding {element}"));
-                notes.history.refused.insert(element);
+                state.history.refused.insert(element);
             }
         }
     }
@@ -218,21 +221,24 @@ impl Schema {
     async fn observe(&self, connection: &mut Connection, world: &World, near: bool) -> Option<()> {
         let called = world.now();
         let journal_from = self.0.lock().next_element.saturating_sub(JOURNAL_READ);
-        let seen = connection
-            .read_snapshot(journal_from, near)
-            .await
-            .inspect_err(|error| count_failure(world, error, "a look"))
-            .ok();
-        let [left, right, journal] = seen?;
+        let [left, right, journal] = match connection.read_snapshot(journal_from, near).await {
+            Ok(tables) => tables,
+            Err(error) => {
+                count_failure(world, &error, "a look");
+                return None;
+            }
+        };
         if left != right {
             world.fail(format!("a snapshot holds {left:?} on the left and {right:?} on the right"));
         }
+
         if near {
             // A stale read may miss recent changes, so it is only counted, and not added to the history for the
             // checker.
             world.count("looks at both tables nearby", 1);
             return Some(());
         }
+
         world.count("looks at both tables", 1);
         let span = Span { called, answered: Some(world.now()) };
         self.0.lock().history.looks.push(Observation { span, seen: left, journal, journal_from });
@@ -254,34 +260,35 @@ impl Schema {
     async fn clear(&self, connection: &mut Connection, world: &World, way: ClearMethod) {
         let element = (way == ClearMethod::Refill).then(|| self.next_element());
         let span = Span { called: world.now(), answered: None };
-        let at = {
-            let mut notes = self.0.lock();
-            notes.history.added.extend(element.map(|element| (element, span)));
-            notes.history.cleared.push((span, element));
-            notes.history.cleared.len() - 1
+        let index = {
+            let mut state = self.0.lock();
+            state.history.added.extend(element.map(|element| (element, span)));
+            state.history.cleared.push((span, element));
+            state.history.cleared.len() - 1
         };
+
         let cleared = connection.clear(way, element.unwrap_or_default() as i64).await;
         // A warning means that some SQL node has not confirmed loading the schema change. Reads on that node may then
         // still see the old rows for a while.
         let late = connection.was_warned();
-        let mut notes = self.0.lock();
+        let mut state = self.0.lock();
         match cleared {
             Ok(()) if late => world.count("schema changes not confirmed", 1),
             Ok(()) => {
                 tracing::debug!(now = ?world.now(), called = ?span.called, ?way, ?element, "emptied");
                 world.count("schema changes", 1);
                 let span = Span { answered: Some(world.now()), ..span };
-                notes.history.cleared[at].0 = span;
-                notes.history.added.extend(element.map(|element| (element, span)));
+                state.history.cleared[index].0 = span;
+                state.history.added.extend(element.map(|element| (element, span)));
             }
             Err(error) if is_commit_unknown(&error) => world.count("schema changes of unknown outcome", 1),
             Err(error) => {
                 count_failure(world, &error, &format!("{way:?} with {element:?}"));
-                notes.history.refused.extend(element);
+                state.history.refused.extend(element);
                 // The attempt to clear the tables failed. Its entry cannot be removed from `cleared`, because other
                 // sessions hold indexes into that list. Setting its start time to infinity makes the checker ignore it
                 // instead.
-                notes.history.cleared[at].0.called = Duration::MAX;
+                state.history.cleared[index].0.called = Duration::MAX;
             }
         }
     }
@@ -304,7 +311,7 @@ impl Schema {
 /// Waits until the data of dropped tables that crashed SQL nodes left behind has been deleted. If that takes too long,
 /// returns a description of what is left.
 async fn wait_for_garbage_deletion(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
-    let give_up = world.now() + GARBAGE_GOES;
+    let deadline = world.now() + GARBAGE_GOES;
     loop {
         let txn = client.begin().await.map_err(|error| error.to_string())?;
         let mut left = Vec::new();
@@ -313,9 +320,10 @@ async fn wait_for_garbage_deletion(client: &kv::Client, world: &World) -> Result
                 left.push(note);
             }
         }
+
         match left.first() {
             None => return Ok(None),
-            Some(note) if world.now() > give_up => return Ok(Some(format!("nobody deletes {note:?}"))),
+            Some(note) if world.now() > deadline => return Ok(Some(format!("nobody deletes {note:?}"))),
             Some(_) => world.count("looks at garbage of gateways that are gone", 1),
         }
         world.sleep(Owner::Harness, LOOK_PAUSE).await;

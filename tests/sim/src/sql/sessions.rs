@@ -68,10 +68,10 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
     fn session(self: Arc<Self>, mut client: SqlClient, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
-                let done = self.actions.perform(&mut client, &mut environment).await;
+                let result = self.actions.perform(&mut client, &mut environment).await;
                 let now = environment.world.now();
                 let owner = environment.owner;
-                let description = match &done {
+                let description = match &result {
                     Ok(description) => {
                         tracing::debug!(?now, ?owner, what = description, "done");
                         description
@@ -82,6 +82,7 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
                     }
                 };
                 environment.world.count(description, 1);
+
                 let pause = environment.rng.random_range(Duration::ZERO..D::PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
             }

@@ -108,11 +108,13 @@ async fn write(connection: &mut Connection, environment: &mut SessionEnvironment
         4 => "BEGIN ISOLATION LEVEL SERIALIZABLE",
         _ => "BEGIN",
     };
+
     connection.query(begin).await?;
     if let Err(error) = connection.run(statement, &parameters).await {
         connection.give_up().await;
         return Err(error);
     }
+
     environment.world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..HOLD_MAX)).await;
     connection.commit().await.map(|()| name)
 }
@@ -140,10 +142,13 @@ impl SessionActions for Warehouse {
                 }
             });
         }
+
         let space = client.gateway().config().spill.clone();
         let before = space.written_bytes();
         let invariant = INVARIANTS[usize::from(environment.rng.random_bool(0.2))];
-        client.connection()?.check_stock(invariant).await?.unwrap_or_else(|fault| environment.world.fail(fault));
+        if let Err(fault) = client.connection()?.check_stock(invariant).await? {
+            environment.world.fail(fault);
+        }
         Ok(if space.written_bytes() > before { "stock checked with spills" } else { "stock checked" })
     }
 

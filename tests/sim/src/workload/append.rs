@@ -131,26 +131,29 @@ impl Append {
         let invoked_ns = now_ns(&environment.world);
         let read_only = environment.rng.random_bool(0.2);
         let txn = self.begin(client, &environment.world).await?;
+
         let mut operations = Vec::new();
         for _ in 0..environment.rng.random_range(OPERATIONS) {
             let append = !read_only && environment.rng.random_bool(0.5);
             let (list, value) = self.pick_list(&mut environment.rng, append);
-            let done = match append {
-                true => self.append(&txn, list, value, &mut operations).await,
-                false if self.without_think_time && !read_only && environment.rng.random_bool(0.2) => {
-                    self.read_for_share(&txn, list, &mut operations).await
-                }
-                false => self.read(&txn, list, environment.rng.random_bool(0.3), &mut operations).await,
+            let result = if append {
+                self.append(&txn, list, value, &mut operations).await
+            } else if self.without_think_time && !read_only && environment.rng.random_bool(0.2) {
+                self.read_for_share(&txn, list, &mut operations).await
+            } else {
+                self.read(&txn, list, environment.rng.random_bool(0.3), &mut operations).await
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 txn.rollback();
                 return Err(error);
             }
+
             if !self.without_think_time {
-                let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-                environment.world.sleep(environment.owner, thought).await;
+                let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+                environment.world.sleep(environment.owner, think_time).await;
             }
         }
+
         let result =
             self.commit_and_record(&txn, environment, session, invoked_ns, operations, CommitTsFloor::Pd).await;
         if read_only && let Err(error) = &result {
@@ -168,13 +171,14 @@ impl Append {
         operations: Vec<Operation>,
         floor: CommitTsFloor,
     ) -> Result<(), Error> {
-        let at = {
-            let mut notes = self.state.lock();
+        let index = {
+            let mut state = self.state.lock();
             // Record the outcome as unknown first, because the session may crash at any point from here on.
             let outcome = Outcome::Unknown;
-            notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
-            notes.transactions.len() - 1
+            state.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
+            state.transactions.len() - 1
         };
+
         // Check below that the commit timestamp is not lower than that of any commit acknowledged earlier. Serializable
         // transactions are exempt, because they may be ordered at an earlier timestamp.
         let follows = floor == CommitTsFloor::Pd && txn.write_count() > 0 && !txn.is_serializable();
@@ -185,16 +189,19 @@ impl Append {
                 .world
                 .fail(format!("a commit is at {commit_ts}, though one at {acknowledged} had ended before it began"));
         }
-        let mut notes = self.state.lock();
-        let result = result.map(|commit_ts| notes.newest_commit = notes.newest_commit.max(commit_ts));
-        let noted = &mut notes.transactions[at];
-        noted.returned_ns = now_ns(&environment.world);
-        noted.outcome = match &result {
-            Ok(()) => Outcome::Ok,
+
+        let mut state = self.state.lock();
+        if let Ok(commit_ts) = &result {
+            state.newest_commit = state.newest_commit.max(*commit_ts);
+        }
+        let transaction = &mut state.transactions[index];
+        transaction.returned_ns = now_ns(&environment.world);
+        transaction.outcome = match &result {
+            Ok(_) => Outcome::Ok,
             Err(Error::CommitUnknown(_)) => Outcome::Unknown,
             Err(_) => Outcome::Fail,
         };
-        result
+        result.map(drop)
     }
 
     /// Simulates an autocommit statement that reads one list and appends to another, usually in the same region. A
@@ -208,6 +215,7 @@ impl Append {
         let at = environment.rng.random_range(0..LISTS - TABLES as usize);
         let (neighbour, _) = self.list_id_at(at, false);
         let (list, value) = self.list_id_at(at + TABLES as usize, true);
+
         for again in [false, true] {
             let invoked_ns = now_ns(&environment.world);
             let txn = self.begin(client, &environment.world).await?;
@@ -264,33 +272,33 @@ impl Append {
         if self.level == Level::ReadCommitted { txn.at_fresh_snapshot() } else { txn.clone() }
     }
 
-    async fn read(&self, txn: &Txn, list: u64, by_scan: bool, done: &mut Vec<Operation>) -> Result<(), Error> {
+    async fn read(&self, txn: &Txn, list: u64, by_scan: bool, operations: &mut Vec<Operation>) -> Result<(), Error> {
         let txn = self.txn_handle(txn);
         let key = key(list);
-        let value = match by_scan {
-            false => txn.get(&key).await?,
-            true if !list.is_multiple_of(3) => {
-                let options = kv::SpanOptions { limit: 0, reverse: list % 3 == 1 };
-                let mut rest = Some(KeyRange::new(key, self::key(list + LISTS as u64)));
-                let mut found = None;
-                while let Some(span) = rest {
-                    let page = txn.scan_spans(&[span], options).await?.remove(0);
-                    rest = page.rest;
-                    found = found.or(page.rows.into_pairs().next().map(|(_, value)| value));
-                }
-                found
+
+        let value = if !by_scan {
+            txn.get(&key).await?
+        } else if !list.is_multiple_of(3) {
+            let options = kv::SpanOptions { limit: 0, reverse: list % 3 == 1 };
+            let mut rest = Some(KeyRange::new(key, self::key(list + LISTS as u64)));
+            let mut first_value = None;
+            while let Some(span) = rest {
+                let page = txn.scan_spans(&[span], options).await?.remove(0);
+                rest = page.rest;
+                first_value = first_value.or(page.rows.into_pairs().next().map(|(_, value)| value));
             }
-            true => {
-                let range = KeyRange::new(key, self::key(list + LISTS as u64));
-                let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });
-                let mut found = None;
-                while let Some(page) = scan.next_page().await? {
-                    found = found.or(page.rows.into_iter().next().map(|(_, value)| value));
-                }
-                found
+            first_value
+        } else {
+            let range = KeyRange::new(key, self::key(list + LISTS as u64));
+            let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });
+            let mut first_value = None;
+            while let Some(page) = scan.next_page().await? {
+                first_value = first_value.or(page.rows.into_iter().next().map(|(_, value)| value));
             }
+            first_value
         };
-        done.push(Operation::List(list, decode_list(value)));
+
+        operations.push(Operation::List(list, decode_list(value)));
         Ok(())
     }
 
@@ -381,13 +389,14 @@ impl Workload<Client> for Append {
         Box::pin(async move {
             let mut session = self.new_session();
             while !self.state.lock().stopped {
-                let result = match self.without_think_time && environment.rng.random_bool(0.5) {
-                    true => self.read_latest(&client, &mut environment, session).await,
-                    false if self.without_think_time && environment.rng.random_bool(0.5) => {
-                        self.run_autocommit(&client, &mut environment, session).await
-                    }
-                    false => self.run_transaction(&client, &mut environment, session).await,
+                let result = if self.without_think_time && environment.rng.random_bool(0.5) {
+                    self.read_latest(&client, &mut environment, session).await
+                } else if self.without_think_time && environment.rng.random_bool(0.5) {
+                    self.run_autocommit(&client, &mut environment, session).await
+                } else {
+                    self.run_transaction(&client, &mut environment, session).await
                 };
+
                 environment.world.count(outcome_label(&result), 1);
                 if let Err(Error::CommitUnknown(_)) = result {
                     // The outcome of the commit is unknown, and it may take effect at any later time. So the history
@@ -410,15 +419,18 @@ impl Workload<Client> for Append {
     fn judge(self: Arc<Self>, client: Client, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             // A final read of all lists: every acknowledged append must still be there.
-            let lives = self.state.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
-            let lists: Vec<u64> = (0..lives * LISTS as u64).collect();
+            let generations =
+                self.state.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
+            let lists: Vec<u64> = (0..generations * LISTS as u64).collect();
+
             let invoked_ns = now_ns(&world);
             // At the workload's level, because the last commits may still be running.
             let txn = self.begin(&client, &world).await.map_err(|error| error.to_string())?;
             let keys: Vec<Bytes> = lists.iter().map(|list| key(*list)).collect();
-            let found = txn.get_many(&keys).await.map_err(|error| error.to_string())?;
+            let values = txn.get_many(&keys).await.map_err(|error| error.to_string())?;
+
             let operations =
-                lists.into_iter().zip(found).map(|(list, value)| Operation::List(list, decode_list(value))).collect();
+                lists.into_iter().zip(values).map(|(list, value)| Operation::List(list, decode_list(value))).collect();
             let session = self.new_session();
             let returned_ns = now_ns(&world);
             let final_read = Transaction { session, invoked_ns, returned_ns, outcome: Outcome::Ok, operations };

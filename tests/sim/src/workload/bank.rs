@@ -105,26 +105,29 @@ impl Bank {
             (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS
         };
         let amount = environment.rng.random_range(1..=AMOUNT_MAX);
+
         let id = {
-            let mut notes = self.0.lock();
-            notes.next_transfer += 1;
-            let id = notes.next_transfer;
+            let mut state = self.0.lock();
+            state.next_transfer += 1;
+            let id = state.next_transfer;
             // Record the outcome as unknown first, because the session may crash at any point from here on.
-            notes.ledger.unknown.insert(id);
+            state.ledger.unknown.insert(id);
             id
         };
+
         let outcome = client.transfer(id, Transfer { from, to, amount }).await;
-        let mut notes = self.0.lock();
+        let mut state = self.0.lock();
         match outcome {
             Outcome::Unknown => return environment.world.count("commits of unknown outcome", 1),
             Outcome::Done(()) => environment.world.count("transfers", 1),
             Outcome::Conflict => environment.world.count("transfers in conflict", 1),
             Outcome::Refused => environment.world.count("transfers not possible", 1),
         }
-        notes.ledger.unknown.remove(&id);
+
+        state.ledger.unknown.remove(&id);
         match outcome {
-            Outcome::Done(()) => notes.ledger.acknowledged.insert(id),
-            _ => notes.ledger.refused.insert(id),
+            Outcome::Done(()) => state.ledger.acknowledged.insert(id),
+            _ => state.ledger.refused.insert(id),
         };
     }
 
@@ -144,22 +147,23 @@ impl Bank {
 
     async fn increment(&self, client: &mut impl Accounts, environment: &mut SessionEnvironment) {
         let counter = environment.rng.random_range(0..COUNTERS);
-        let at = {
-            let mut notes = self.0.lock();
-            let increments = notes.increments.entry(counter).or_default();
+        let index = {
+            let mut state = self.0.lock();
+            let increments = state.increments.entry(counter).or_default();
             increments.push(Increment { called: environment.world.now(), answered: None });
             increments.len() - 1
         };
+
         let outcome = client.increment(counter).await;
-        let mut notes = self.0.lock();
-        let increments = notes.increments.entry(counter).or_default();
+        let mut state = self.0.lock();
+        let increments = state.increments.entry(counter).or_default();
         match outcome {
             Outcome::Done(value) => {
                 environment.world.count("increments", 1);
-                increments[at].answered = Some(Ok((environment.world.now(), value)));
+                increments[index].answered = Some(Ok((environment.world.now(), value)));
             }
             Outcome::Unknown => environment.world.count("increments of unknown outcome", 1),
-            Outcome::Conflict | Outcome::Refused => increments[at].answered = Some(Err(())),
+            Outcome::Conflict | Outcome::Refused => increments[index].answered = Some(Err(())),
         }
     }
 
@@ -169,9 +173,10 @@ impl Bank {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
         ledger::check_end(ledger, records, balances, INITIAL)?;
-        let notes = self.0.lock();
+
+        let state = self.0.lock();
         for (number, end) in counters {
-            let increments = notes.increments.get(number).into_iter().flatten();
+            let increments = state.increments.get(number).into_iter().flatten();
             // An increment that was answered after the final read began may be missing from it, so treat its outcome as
             // unknown.
             let as_known_then = |one: &Increment| match one.answered {
@@ -181,9 +186,10 @@ impl Bank {
             let increments: Vec<Increment> = increments.map(as_known_then).collect();
             counter::check(&increments, *end).map_err(|reason| format!("counter {number}: {reason}"))?;
         }
+
         match counters.len() as u64 {
             COUNTERS => Ok(()),
-            found => Err(format!("{found} counters, should be {COUNTERS}")),
+            count => Err(format!("{count} counters, should be {COUNTERS}")),
         }
     }
 }
@@ -262,11 +268,13 @@ impl Accounts for kv::Client {
             if source < amount {
                 return Ok(false);
             }
+
             txn.put(account_key(from), encode_number(source - amount))?;
             txn.put(account_key(to), encode_number(target + amount))?;
             txn.insert(record_key(id, from), encode_transfer(&transfer))?;
             txn.commit(kv::CommitOptions::default()).await.map(|_| true)
         };
+
         match done.await {
             Ok(true) => Outcome::Done(()),
             Ok(false) => Outcome::Refused,
@@ -390,6 +398,7 @@ pub(super) async fn read_counter(txn: &kv::Txn, counter: u64) -> Result<Option<u
             .map(|(_, value)| decode_balance(Some(value)))
             .min());
     }
+
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
     let mut lowest = None;
     while let Some(page) = scan.next_page().await? {

@@ -173,14 +173,17 @@ async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment
     if environment.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
     }
+
     // Sometimes wait, so that other sessions write and fill the columnar cache at later timestamps in the meantime.
     if environment.rng.random_bool(0.3) {
         environment.world.sleep(environment.owner, 3 * PAUSE_MAX).await;
     }
+
     let start = environment.rng.random_range(0..KEYS);
     let numbers =
         if environment.rng.random_bool(0.7) { 0..KEYS } else { start..environment.rng.random_range(start..KEYS) + 1 };
     let spec = if environment.rng.random_bool(0.3) { ONLY_KEYS } else { WHOLE_ROWS };
+
     let of_blocks = scan(&txn, &numbers, Some(spec.clone())).await?;
     let of_rows =
         Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| project_pair(&spec, &row.key, &row.value)));
@@ -189,6 +192,7 @@ async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment
             .world
             .fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
     }
+
     if let Some(newest) = of_rows.iter().max_by_key(|row| writer_start_ts(row)).filter(|_| spec == WHOLE_ROWS) {
         let intervals = vec![Interval { column: 0, least: writer_start_ts(newest), greatest: i64::MAX }];
         let options = ScanOptions { pushdown: Some(WHOLE_ROWS), wanted: intervals, ..Default::default() };
@@ -198,6 +202,7 @@ async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment
         }
         environment.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
     }
+
     let key = key(environment.rng.random_range(numbers));
     let alone = txn.get(&key).await?.map(|value| project_pair(&spec, &key, &value));
     if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {
@@ -209,21 +214,26 @@ async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment
 impl Blocks {
     async fn bulk_load(&self, client: &kv::Client, environment: &SessionEnvironment) -> Result<&'static str, Error> {
         let numbers = {
-            let mut notes = self.0.lock();
-            notes.load_count += 1;
-            KEYS + notes.load_count * LOAD_ROWS..KEYS + (notes.load_count + 1) * LOAD_ROWS
+            let mut state = self.0.lock();
+            state.load_count += 1;
+            KEYS + state.load_count * LOAD_ROWS..KEYS + (state.load_count + 1) * LOAD_ROWS
         };
+
         // Scan the empty key range first. The store then caches an empty column block, which the bulk load must
         // invalidate.
         scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?;
+
         let mut rows = SortedRunBuilder::default();
-        numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));
+        for number in numbers.clone().rev() {
+            rows.push(&key(number), b"loaded");
+        }
         match client.load_in_background(rows, true).await {
             Err(Error::AlreadyExists { .. }) => {
                 environment.world.fail(format!("the load of {numbers:?} has met its own rows"))
             }
             loaded => loaded?,
         }
+
         self.0.lock().loaded_ranges.push(numbers.clone());
         if scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?.len() as u64 != LOAD_ROWS {
             environment.world.fail(format!("the load of {numbers:?} is not seen"));

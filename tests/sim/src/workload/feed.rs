@@ -130,17 +130,20 @@ impl FeedConsumer {
         ranges.extend(self.rows.keys().filter_map(|row| loaded_range(row)));
         let options = |ranges, since| FeedOptions { ranges, since, until, old_values: true };
         let mut changes = read_feed(client, options(ranges, self.resolved_ts)).await?;
+
         let loads = Vec::from_iter(changes.iter().filter_map(|row| Some((loaded_range(&row.key)?, row.commit_ts))));
         for (range, visible_at) in loads {
             scan(&client.begin_at(visible_at), range.clone(), &mut self.rows).await?;
             changes.extend(read_feed(client, options(vec![range], visible_at)).await?);
             world.count("loaded ranges followed", 1);
         }
+
         world.count("changes replayed", changes.len() as u64);
         changes.sort_by_key(|change| (change.commit_ts, change.start_ts, change.key.clone()));
         if let Some(pair) = changes.windows(2).find(|pair| pair[0] == pair[1]) {
             world.fail(format!("the feed has given {:?} twice", pair[0]));
         }
+
         for change in changes {
             let before = match &change.value {
                 Some(value) => self.rows.insert(change.key.clone(), value.clone()),
@@ -150,6 +153,7 @@ impl FeedConsumer {
                 world.fail(format!("from {} to {until}, {change:?} does not follow {before:?}", self.resolved_ts));
             }
         }
+
         self.resolved_ts = until;
         Ok(())
     }
@@ -239,6 +243,7 @@ impl FeedWorkload {
                 txn.roll_back_to(&savepoint).await?;
             }
         }
+
         if environment.rng.random_bool(0.5) {
             // Few keys that lie far apart cause few conflicts, and make a run that most splits cut.
             let index = BUSY[environment.rng.random_range(0..BUSY.len())];
@@ -246,6 +251,7 @@ impl FeedWorkload {
             let keys = (first..KEYS).step_by(8).map(|number| key(index, number)).collect();
             super::large::put_sorted(&txn, keys, &txn.start_ts().0.to_be_bytes()).await?;
         }
+
         let open = environment.rng.random_range(Duration::ZERO..OPEN_MAX);
         environment.world.sleep(environment.owner, open).await;
         if environment.rng.random_bool(0.25) {
@@ -271,19 +277,20 @@ impl FeedWorkload {
         Ok("files ingested")
     }
 
-    /// Advances the consumer number `at` to the present, and compares it with a snapshot.
-    async fn advance_consumer(&self, client: &kv::Client, at: usize, world: &World) -> Result<&'static str, Error> {
+    /// Advances the consumer number `index` to the present, and compares it with a snapshot.
+    async fn advance_consumer(&self, client: &kv::Client, index: usize, world: &World) -> Result<&'static str, Error> {
         let (mut consumer, stopped) = {
             let state = self.0.lock();
-            (state.consumers[at].clone(), state.stopped)
+            (state.consumers[index].clone(), state.stopped)
         };
+
         let until = client.timestamp().await?;
         let advanced = if consumer.resolved_ts == Timestamp::ZERO {
             None
         } else {
             Some(consumer.advance(client, until, world).await)
         };
-        let done = match advanced {
+        let event = match advanced {
             None | Some(Err(Error::SnapshotTooOld { .. })) => {
                 consumer = FeedConsumer { resolved_ts: until, rows: read_snapshot(client, until, true).await? };
                 "consumers started from a snapshot"
@@ -291,14 +298,15 @@ impl FeedWorkload {
             Some(advanced) => {
                 advanced?;
                 consumer.check_against_snapshot(client, stopped || !is_quiet_time(world), world).await?;
-                if at == 0 { "backlogs replayed" } else { "consumers compared" }
+                if index == 0 { "backlogs replayed" } else { "consumers compared" }
             }
         };
+
         let mut state = self.0.lock();
-        if state.consumers[at].resolved_ts < until {
-            state.consumers[at] = consumer;
+        if state.consumers[index].resolved_ts < until {
+            state.consumers[index] = consumer;
         }
-        Ok(done)
+        Ok(event)
     }
 }
 
@@ -312,17 +320,19 @@ impl Workload<kv::Client> for FeedWorkload {
             while !self.0.lock().stopped {
                 let action = environment.rng.random_range(0..100);
                 let consumer = environment.rng.random_range(1..CONSUMERS);
-                let done = match action {
+                let result = match action {
                     0 => self.advance_consumer(&client, 0, &environment.world).await,
                     1..25 => self.advance_consumer(&client, consumer, &environment.world).await,
                     25..27 => self.bulk_load(&client).await,
                     27..32 => self.write_large(&client, &mut environment).await,
                     _ => self.write(&client, &mut environment).await,
                 };
-                if let Err(error @ (Error::Corrupt(_) | Error::BadTimestamp(_))) = &done {
+
+                if let Err(error @ (Error::Corrupt(_) | Error::BadTimestamp(_))) = &result {
                     environment.world.fail(error.to_string());
                 }
-                environment.world.count(done.unwrap_or("operations refused"), 1);
+                environment.world.count(result.unwrap_or("operations refused"), 1);
+
                 let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
             }

@@ -77,35 +77,40 @@ impl LargeClient {
         if source < amount {
             return Ok(false);
         }
+
         txn.put(account_key(from), encode_number(source + 1))?;
         txn.make_room().await?;
         if id.is_multiple_of(SORTED_ONE_IN) {
-            let place = txn.savepoint();
+            let savepoint = txn.savepoint();
             let keys = (from % TABLES..ACCOUNTS).step_by(TABLES as usize).map(account_key).collect();
             put_sorted(&txn, keys, &encode_number(0)).await?;
-            txn.roll_back_to(&place).await?;
+            txn.roll_back_to(&savepoint).await?;
         }
-        let place = txn.savepoint();
+
+        let savepoint = txn.savepoint();
         // Empty the payer's account and an unrelated one, flush these writes, and then roll them back to the savepoint.
         let other = (0..ACCOUNTS).find(|account| ![from, to].contains(account)).unwrap_or_default();
         txn.put(account_key(other), encode_number(0))?;
         txn.put(account_key(from), encode_number(0))?;
         txn.make_room().await?;
-        txn.roll_back_to(&place).await?;
-        let back = self.has_balance(&txn, from, source + 1).await?;
+        txn.roll_back_to(&savepoint).await?;
+        let sees_rollback = self.has_balance(&txn, from, source + 1).await?;
+
         txn.put(account_key(from), encode_number(source - amount))?;
         txn.put(account_key(to), encode_number(target + amount))?;
         txn.make_room().await?;
         if id.is_multiple_of(SLOW_ONE_IN) {
             self.world.sleep(self.owner, SLOW).await;
         }
-        let ahead = self.has_balance(&txn, to, target + amount).await?;
+
+        let sees_credit = self.has_balance(&txn, to, target + amount).await?;
         txn.insert(record_key(id, from), encode_transfer(&transfer))?;
-        drop(place);
+        drop(savepoint);
         txn.commit(CommitOptions::default()).await?;
+
         // A transaction that has lost its locks may read anything, but cannot commit. So check its reads only after the
         // commit has succeeded.
-        if !(back && ahead) {
+        if !(sees_rollback && sees_credit) {
             self.world.fail(format!("transfer {id} has not read what it had written"));
         }
         self.world.count("spilled transactions committed", 1);

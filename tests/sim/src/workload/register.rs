@@ -84,19 +84,20 @@ impl Register {
     }
 
     async fn write(&self, client: &mut impl Registers, world: &World, register: usize) {
-        let (value, at) = {
-            let mut notes = self.0.lock();
-            notes.next_value += 1;
-            let value = notes.next_value;
-            let history = &mut notes.histories[register];
+        let (value, index) = {
+            let mut state = self.0.lock();
+            state.next_value += 1;
+            let value = state.next_value;
+            let history = &mut state.histories[register];
             // Record the outcome as unknown first, because the session may crash at any point from here on.
             history.push(Operation { called: world.now(), returned: None, action: Action::Write(value) });
             (value, history.len() - 1)
         };
+
         match client.write(register, value).await {
             WriteOutcome::Done => {
                 world.count("registers written", 1);
-                self.0.lock().histories[register][at].returned = Some(world.now());
+                self.0.lock().histories[register][index].returned = Some(world.now());
             }
             WriteOutcome::Unknown => world.count("writes of unknown outcome", 1),
             WriteOutcome::Refused => {
@@ -148,6 +149,7 @@ impl<C: Registers> Workload<C> for Register {
                     let pause = environment.rng.random_range(Duration::ZERO..READ_PAUSE_MAX);
                     environment.world.sleep(environment.owner, pause).await;
                 }
+
                 let register = if environment.rng.random_bool(SELDOM) {
                     KEYS - 1
                 } else {
@@ -158,6 +160,7 @@ impl<C: Registers> Workload<C> for Register {
                     2 | 3 => drop(self.read(&mut client, &environment.world, register, ReadMethod::Latest).await),
                     _ => drop(self.read(&mut client, &environment.world, register, ReadMethod::Snapshot).await),
                 }
+
                 let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
             }

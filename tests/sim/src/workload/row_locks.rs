@@ -122,23 +122,26 @@ async fn withdraw(
     let txn = client.begin().await?;
     let (own_side, other) =
         if environment.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
+
     lock_and_read(&txn, key(0, pair), RowLockMode::Update).await?;
-    let there = lock_and_read(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
-    let beside = decode_amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
+    let balance = lock_and_read(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let other_balance = decode_amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
+
     // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
     // then becomes negative.
     let withdrawal = if environment.rng.random_bool(0.6) {
-        (there + beside).max(1)
+        (balance + other_balance).max(1)
     } else {
         environment.rng.random_range(1..=AMOUNT_MAX)
     };
-    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-    environment.world.sleep(environment.owner, thought).await;
-    if there + beside < withdrawal {
+    let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    environment.world.sleep(environment.owner, think_time).await;
+
+    if balance + other_balance < withdrawal {
         txn.rollback();
         return Ok(false);
     }
-    txn.put(key(own_side as u32, pair), encode_amount(there - withdrawal))?;
+    txn.put(key(own_side as u32, pair), encode_amount(balance - withdrawal))?;
     guard.commit(&txn, pair, -withdrawal).await.map(|()| true)
 }
 
@@ -150,16 +153,18 @@ async fn deposit(
 ) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if environment.rng.random() { Side::Left } else { Side::Right };
+
     // Withdrawals exclude each other by locking the pair's guard row. A deposit does not need that lock, but some take
     // it in KEY SHARE mode anyway, which blocks withdrawals but not other deposits.
     if environment.rng.random_bool(0.3) {
         lock_and_read(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
-    let there = lock_and_read(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let balance = lock_and_read(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+
     let deposit = environment.rng.random_range(1..=AMOUNT_MAX);
-    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
-    environment.world.sleep(environment.owner, thought).await;
-    txn.put(key(side as u32, pair), encode_amount(there + deposit))?;
+    let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    environment.world.sleep(environment.owner, think_time).await;
+    txn.put(key(side as u32, pair), encode_amount(balance + deposit))?;
     guard.commit(&txn, pair, deposit).await
 }
 
@@ -208,6 +213,7 @@ impl Workload<Client> for RowLockWorkload {
                         Err(error) => ("", Some(error)),
                     },
                 };
+
                 match error {
                     None => environment.world.count(event, 1),
                     Some(Error::Deadlock(_)) => environment.world.count("deadlocks", 1),
@@ -231,17 +237,18 @@ impl Workload<Client> for RowLockWorkload {
         Box::pin(async move {
             // Wait until the last transactions have ended.
             world.sleep(Owner::Harness, PATIENCE + THOUGHT_MAX * 4).await;
+
             for pair in 0..PAIRS {
-                let ExpectedBalance { committed_sum: known_accounts, unknown_sums: unknown } =
-                    self.expected_balances.lock()[pair as usize];
+                let ExpectedBalance { committed_sum, unknown_sums } = self.expected_balances.lock()[pair as usize];
                 let sum = read_pair_sum(&client, pair).await.map_err(|error| error.to_string())?;
                 check_pair_sum(&world, pair, sum);
-                if sum < known_accounts + unknown.0 || sum > known_accounts + unknown.1 {
+                if sum < committed_sum + unknown_sums.0 || sum > committed_sum + unknown_sums.1 {
                     return Ok(Err(format!(
-                        "pair {pair} has {sum}, should have {known_accounts}, give or take {unknown:?}"
+                        "pair {pair} has {sum}, should have {committed_sum}, give or take {unknown_sums:?}"
                     )));
                 }
             }
+
             // Check that no row lock has leaked. Each pair's guard row must be lockable, even one that a crashed
             // session had locked.
             let txn = client.begin().await.map_err(|error| error.to_string())?;

@@ -60,6 +60,7 @@ impl SequenceWorkload {
                 state.violation.get_or_insert(format!("sequence {sequence} has handed out {value} after {floor}"));
             }
         }
+
         if unused > 0 {
             let _ = client.call_sequence(SequenceRequest { count: unused, give_back: answer.draw, ..request }).await;
         }

@@ -84,14 +84,15 @@ impl Registers for PublicKvClient {
         if value.last().is_some_and(|last| last % 2 == 0) {
             return write_outcome(self.service.write(NAME, &[(key, Some(value))]).await);
         }
-        let there = match self.service.get(NAME, std::slice::from_ref(&key)).await {
-            Ok(there) => there.into_iter().next().flatten(),
+
+        let current = match self.service.get(NAME, std::slice::from_ref(&key)).await {
+            Ok(current) => current.into_iter().next().flatten(),
             Err(_) => return WriteOutcome::Refused,
         };
-        match self.service.compare_and_swap(NAME, &key, there.as_ref(), Some(&value)).await {
+        match self.service.compare_and_swap(NAME, &key, current.as_ref(), Some(&value)).await {
             Ok(Err(_)) => WriteOutcome::Refused,
             Ok(Ok(())) => {
-                self.check_swap(register, there);
+                self.check_swap(register, current);
                 WriteOutcome::Done
             }
             Err(error) => write_outcome(Err(error)),

@@ -93,15 +93,13 @@ enum ReadMethod {
 }
 
 async fn read_balances(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::Error> {
-    let mut seen = BTreeMap::new();
+    let mut balances = BTreeMap::new();
     match way {
         ReadMethod::OneByOne => {
             for account in 0..ACCOUNTS {
-                seen.extend(
-                    txn.get(&bank::account_key(account))
-                        .await?
-                        .map(|value| (account, bank::decode_balance(Some(value)))),
-                );
+                if let Some(value) = txn.get(&bank::account_key(account)).await? {
+                    balances.insert(account, bank::decode_balance(Some(value)));
+                }
             }
         }
         ReadMethod::Together => {
@@ -109,14 +107,14 @@ async fn read_balances(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u
             let values = txn.get_many(&keys).await?;
             let numbers =
                 (0..).zip(values).filter_map(|(account, value)| Some((account, bank::decode_balance(Some(value?)))));
-            seen.extend(numbers);
+            balances.extend(numbers);
         }
         ReadMethod::Scan => {
             for table in 0..TABLES {
                 let range = bank::index_range(table, 1);
                 let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
                 while let Some(page) = scan.next_page().await? {
-                    seen.extend(
+                    balances.extend(
                         page.rows
                             .iter()
                             .map(|(key, value)| (bank::record_id(key), bank::decode_balance(Some(value.clone())))),
@@ -129,19 +127,20 @@ async fn read_balances(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u
                 let accounts = (table..ACCOUNTS).step_by(TABLES as usize);
                 let keys: Vec<Bytes> = accounts.clone().map(bank::account_key).collect();
                 let values = accounts.zip(cached_reads::get_many(txn, &keys).await?);
-                seen.extend(values.filter_map(|(account, value)| Some((account, bank::decode_balance(Some(value?))))));
+                balances
+                    .extend(values.filter_map(|(account, value)| Some((account, bank::decode_balance(Some(value?))))));
             }
         }
         ReadMethod::CachedSpans => {
             for table in 0..TABLES {
                 let rows = cached_reads::scan(txn, bank::index_range(table, 1)).await?;
-                seen.extend(
+                balances.extend(
                     rows.into_iter().map(|(key, value)| (bank::record_id(&key), bank::decode_balance(Some(value)))),
                 );
             }
         }
     }
-    Ok(seen)
+    Ok(balances)
 }
 
 impl StaleReadWorkload {
@@ -155,11 +154,13 @@ impl StaleReadWorkload {
             (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS
         };
         let amount = environment.rng.random_range(1..=INITIAL / 4);
+
         let id = {
-            let mut notes = self.0.lock();
-            notes.next_transfer += 1;
-            notes.next_transfer
+            let mut state = self.0.lock();
+            state.next_transfer += 1;
+            state.next_transfer
         };
+
         if let Outcome::Done(()) = client.transfer(id, Transfer { from, to, amount }).await {
             environment.world.count("transfers", 1);
             self.0.lock().acknowledged_transfers.push((id, from));
@@ -169,10 +170,11 @@ impl StaleReadWorkload {
     /// Bulk-loads a row at a transaction's snapshot, as CREATE INDEX does, and checks that the transaction sees it.
     async fn bulk_load(&self, client: &kv::Client, environment: &SessionEnvironment) {
         let id = {
-            let mut notes = self.0.lock();
-            notes.next_load += 1;
-            notes.next_load
+            let mut state = self.0.lock();
+            state.next_load += 1;
+            state.next_load
         };
+
         let key = bank::loaded_key(id);
         let loaded = async {
             let txn = cached_reads::with_barrier(client.begin().await?);
@@ -182,6 +184,7 @@ impl StaleReadWorkload {
             txn.load_at(txn.start_ts(), rows.sort()?).await?;
             cached_reads::get(&txn, key.clone()).await
         };
+
         match loaded.await {
             Ok(Some(_)) => environment.world.count("rows loaded at a snapshot", 1),
             Ok(None) => environment.world.fail(format!("row {id} is missing in the transaction that has loaded it")),
@@ -229,27 +232,30 @@ impl StaleReadWorkload {
         } else {
             (txn, [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][environment.rng.random_range(0..3)])
         };
-        let looked = async {
-            let seen = read_balances(&txn, way).await?;
+
+        let read = async {
+            let balances = read_balances(&txn, way).await?;
             let keys: Vec<Bytes> = sought.iter().map(|(id, from)| bank::record_key(*id, *from)).collect();
-            Ok::<_, kv::Error>((seen, txn.get_many(&keys).await?))
+            Ok::<_, kv::Error>((balances, txn.get_many(&keys).await?))
         };
-        let (seen, records) = match looked.await {
-            Ok(looked) => looked,
+        let (balances, records) = match read.await {
+            Ok(read) => read,
             Err(kv::Error::SnapshotTooOld { .. }) => return environment.world.count("moments too old", 1),
             Err(_) => return environment.world.count("looks without an answer", 1),
         };
+
         match (is_cached, near) {
             (true, _) => environment.world.count("looks at the past through the row cache", 1),
             (_, true) => environment.world.count("looks at the past nearby", 1),
             _ => environment.world.count("looks at the past at leaders", 1),
         }
+
         let missing = sought.iter().zip(records).find(|(_, record)| record.is_none());
-        let judged = ledger::check_snapshot(&seen, ACCOUNTS, INITIAL).and_then(|()| match missing {
+        let verdict = ledger::check_snapshot(&balances, ACCOUNTS, INITIAL).and_then(|()| match missing {
             Some(((id, _), _)) => Err(format!("transfer {id} was acknowledged before and is not there")),
-            None => self.check_repeatable(&moment, seen, &environment.world),
+            None => self.check_repeatable(&moment, balances, &environment.world),
         });
-        if let Err(reason) = judged {
+        if let Err(reason) = verdict {
             environment.world.fail(format!("at {}, near {near}, {way:?}: {reason}", moment.ts));
         }
     }

@@ -37,7 +37,10 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
     let rules = node::Rules { disabled, ..node::Rules::default() };
     let cluster = Nodes::cluster_with(world.clone(), NODES, Settings { bug }, Gateways::Production, rules);
-    (0..NODES).for_each(|node| cluster.boot(node));
+    for node in 0..NODES {
+        cluster.boot(node);
+    }
+
     let result = Arc::new(Mutex::new(None::<T>));
     let slot = Arc::clone(&result);
     let fixture = Fixture { world: world.clone(), cluster: cluster.clone() };
@@ -49,6 +52,7 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         let value = scenario(fixture).await;
         *slot.lock() = Some(value);
     });
+
     let verdict = world.run(LIMIT, || result.lock().is_some());
     cluster.shut_down();
     world.shut_down();

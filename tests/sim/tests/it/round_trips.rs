@@ -85,6 +85,7 @@ impl Zones {
         let borders = self.load().await;
         self.fixture.place_system_leaders(0, 1).await;
         self.fixture.cluster.network().set_quality(fixed_delay(DELAY));
+
         let mut report =
             "Round trips by the clock (and as counted). Node 1 leads PD, and node 2 the sequences.\n".to_owned();
         for (step, title) in
@@ -93,6 +94,7 @@ impl Zones {
             for (position, border) in borders.iter().enumerate() {
                 self.fixture.transfer_leader(border, (2 + position * step) % NODES).await;
             }
+
             report += &format!("\n{title:<50}{:>12}{:>12}{:>12}\n", "node 1", "node 2", "node 3");
             for section in STATEMENTS.split("-- name: ").skip(1) {
                 let mut fastest = [(u128::MAX, 0); NODES];

@@ -24,6 +24,7 @@ fn chatter(seed: u64) -> (u64, u64) {
     let world = World::new(seed, 3);
     let network = Network::new(world.clone());
     network.set_quality(LinkQuality::ROUGH);
+
     let heard = Arc::new(AtomicU64::new(0));
     for node in 0..3 {
         let owner = world.boot(node);
@@ -40,6 +41,7 @@ fn chatter(seed: u64) -> (u64, u64) {
             }
         });
     }
+
     world.run(LIMIT, || heard.load(Ordering::Relaxed) >= 1000).unwrap();
     let hash = world.trace_hash();
     world.shut_down();
@@ -100,8 +102,10 @@ fn a_crash_ends_tasks_and_events_of_that_life_only() {
             }
         });
     }
+
     let crasher = world.clone();
     world.schedule(Owner::Harness, ms(55), "crash", 0, move || crasher.crash(0));
+
     let watched = beats.clone();
     world.run(LIMIT, || watched[1].load(Ordering::Relaxed) == 20).unwrap();
     assert_eq!(beats[0].load(Ordering::Relaxed), 5);
@@ -130,6 +134,7 @@ fn calls_end_when_the_callee_dies_or_is_not_there() {
     let world = World::new(1, 2);
     let network = Network::new(world.clone());
     let caller = world.boot(0);
+
     let ends = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let noted = ends.clone();
     let calling = network.clone();
@@ -137,14 +142,17 @@ fn calls_end_when_the_callee_dies_or_is_not_there() {
     world.spawn(caller, async move {
         let nobody = calling.call(0, 1, "call", || async { 1 }).await;
         noted.lock().push(nobody);
+
         life.boot(1);
         let answered = calling.call(0, 1, "call", || async { 2 }).await;
         noted.lock().push(answered);
+
         let crash = life.clone();
         life.schedule(Owner::Harness, ms(50), "crash", 0, move || crash.crash(1));
         let died = calling.call(0, 1, "call", std::future::pending::<i32>).await;
         noted.lock().push(died);
     });
+
     let seen = ends.clone();
     world.run(LIMIT, || seen.lock().len() == 3).unwrap();
     assert_eq!(*ends.lock(), vec![Err(CallFailure::Unreachable), Ok(2), Err(CallFailure::Lost)]);

@@ -49,6 +49,7 @@ fn children_of_a_new_row_need_no_request() {
         let mut other = client.clone();
         let insert = "INSERT INTO item VALUES (1, 1, 10), (1, 2, 20), (1, 3, 30)";
         assert_eq!(round_trips(&mut client, NEW_ORDER, insert).await, 0);
+
         run(&mut client, NEW_ORDER).await;
         run(&mut client, insert).await;
         run(&mut client, "SAVEPOINT s; INSERT INTO item VALUES (1, 4, 40)").await;
@@ -56,6 +57,7 @@ fn children_of_a_new_row_need_no_request() {
             assert_eq!(sqlstate(&mut client, duplicate).await, "23505");
             run(&mut client, "ROLLBACK TO s").await;
         }
+
         assert_eq!(run(&mut client, "SELECT v FROM item WHERE o = 1 AND n = 1 FOR UPDATE").await, [10]);
         let changes = "UPDATE item SET v = v + 1 WHERE o = 1 AND n = 1;
             INSERT INTO item VALUES (1, 2, 0) ON CONFLICT (o, n) DO UPDATE SET v = item.v + 2;
@@ -63,6 +65,7 @@ fn children_of_a_new_row_need_no_request() {
             COMMIT; SELECT v FROM item ORDER BY n";
         assert_eq!(run(&mut client, changes).await, [11, 22, 90]);
         assert_eq!(run(&mut client, "BEGIN; INSERT INTO orders VALUES (2); SELECT n FROM note").await, [1]);
+
         // These tombstones are newer than the transaction that uses their keys again.
         run(&mut other, "DELETE FROM orders WHERE id = 1").await;
         let again = "INSERT INTO orders VALUES (1); INSERT INTO item VALUES (1, 1, 5); COMMIT; SELECT v FROM item";
@@ -77,17 +80,21 @@ fn further_jobs_of_other_workers_cost_no_round_trip() {
     through_each_node(schema, |mut client| async move {
         let mut other = client.clone();
         let take = "SELECT id FROM job ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED";
+
         run(&mut other, "BEGIN; SELECT id FROM job WHERE id = 100 FOR UPDATE").await;
         let behind_one_job = round_trips(&mut client, "BEGIN", take).await;
         assert!(behind_one_job <= 3, "a snapshot, a scan and the locks: {behind_one_job}");
+
         run(&mut other, "SELECT id FROM job WHERE id > 80 AND id <> 90 FOR UPDATE").await;
         assert!(round_trips(&mut client, "BEGIN", take).await <= behind_one_job);
+
         // The row 79 is read ahead. It is not locked, and its division by zero is not raised.
         let divide =
             "BEGIN; SELECT id FROM job WHERE 1 / (id - 79) <> 5 ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED";
         assert_eq!(run(&mut client, divide).await, [90, 80]);
         let mut third = client.clone();
         assert_eq!(run(&mut third, take).await, [79, 78]);
+
         run(&mut client, "COMMIT").await;
         run(&mut other, "COMMIT").await;
     });
@@ -125,10 +132,12 @@ fn a_join_wakes_its_hibernating_regions_together() {
             fixture.transfer_leader(&borders[0], 0).await;
         }
         fixture.place_system_leaders(0, 0).await;
+
         let join = "SELECT next FROM c WHERE id = (SELECT next FROM b WHERE id = (SELECT next FROM a WHERE id = 1))";
         run(&mut client, join).await;
         fixture.cluster.network().set_quality(fixed_delay(DELAY));
         fixture.sleep(20 * CATCH_UP).await;
+
         let began = fixture.world.now();
         assert_eq!(run(&mut client, join).await, [1]);
         let round_trips = (fixture.world.now() - began).as_micros() / (2 * DELAY).as_micros();

@@ -68,12 +68,14 @@ async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> (SqlClient, SqlCl
     }
     fixture.place_system_leaders(PD, PD).await;
     fixture.sleep(CATCH_UP).await;
+
     // Each node finds the leaders, at an isolation level that does not speculate.
     let lock_all = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM parent FOR UPDATE;
         SELECT id FROM child FOR UPDATE; SELECT id FROM late FOR UPDATE; SELECT setval('child_id_seq', 1); COMMIT";
     for node in 0..NODES {
         run(&mut fixture.client(node), lock_all).await;
     }
+
     fixture.cluster.network().degrade((LEADER, GATEWAY), fixed_delay(LAG));
     fixture.sleep(CATCH_UP).await;
     (fixture.client(GATEWAY), fixture.client(LEADER))
@@ -163,6 +165,7 @@ fn a_violation_fails_its_statement_and_keeps_earlier_writes() {
         for update in ["UPDATE parent SET code = 10 WHERE id = 1", "UPDATE child SET parent = 2 WHERE id = 1"] {
             assert_eq!(speculate(&mut client, update).await, (Ok(vec![]), Accepted), "{update}");
         }
+
         run(&mut client, "SAVEPOINT s").await;
         for (cause, violation, expected) in [
             ("INSERT INTO parent VALUES (5, 5, 0)", "UPDATE parent SET code = 5 WHERE id = 1", "23505"),
@@ -175,6 +178,7 @@ fn a_violation_fails_its_statement_and_keeps_earlier_writes() {
                 fixture.sleep(CATCH_UP).await;
             }
         }
+
         run(&mut client, "COMMIT").await;
         assert_eq!(run(&mut other, "SELECT code FROM parent ORDER BY id").await, [10, 2, 3, 5]);
         assert_eq!(run(&mut other, "SELECT parent FROM child").await, [2]);
@@ -201,6 +205,7 @@ fn a_speculative_statement_holds_its_row_locks() {
         for update in [INCREMENT_BY_SCAN, "UPDATE child SET parent = 2 WHERE id = 1 RETURNING id"] {
             assert_eq!(speculate(&mut client, update).await, (Ok(vec![1]), Accepted), "{update}");
         }
+
         for (row, conflicting_mode, compatible_mode) in [
             ("parent WHERE id = 1", "SHARE", "KEY SHARE"),
             ("child WHERE id = 1", "SHARE", "KEY SHARE"),
@@ -210,6 +215,7 @@ fn a_speculative_statement_holds_its_row_locks() {
             assert_eq!(sqlstate(&mut other, &conflict).await, "55P03", "{conflict}");
             run(&mut other, &format!("SELECT id FROM {row} FOR {compatible_mode} NOWAIT")).await;
         }
+
         run(&mut client, "COMMIT").await;
         fixture.sleep(CATCH_UP).await;
         assert_eq!(run(&mut other, "SELECT v FROM parent ORDER BY id FOR UPDATE NOWAIT").await, [1, 0, 0, 0]);
@@ -258,6 +264,7 @@ fn dequeues_without_a_pause_take_three_round_trips() {
         INSERT INTO job SELECT g, g FROM generate_series(1, 1000) g; ANALYZE job";
     let dequeue =
         "DELETE FROM job WHERE id IN (SELECT id FROM job ORDER BY due LIMIT 10 FOR UPDATE SKIP LOCKED) RETURNING id";
+
     simulate(Bug::None, move |fixture| async move {
         run(&mut fixture.client(LEADER), schema).await;
         let borders = fixture.borders("job");
@@ -268,6 +275,7 @@ fn dequeues_without_a_pause_take_three_round_trips() {
         fixture.place_system_leaders(PD, PD).await;
         fixture.cluster.network().set_quality(fixed_delay(DELAY));
         fixture.sleep(CATCH_UP).await;
+
         let mut client = fixture.client(GATEWAY);
         let mut counts = Vec::new();
         let mut times = Vec::new();
@@ -281,6 +289,7 @@ fn dequeues_without_a_pause_take_three_round_trips() {
             jobs.sort_unstable();
             assert_eq!(jobs, Vec::from_iter(first..first + 10));
         }
+
         assert_eq!(counts[WARM_UP_RUNS..], [3; RUNS], "{counts:?}");
         // The count leaves out waits for the replica and for locks.
         let mean = times[WARM_UP_RUNS..].iter().sum::<Duration>() / RUNS as u32;

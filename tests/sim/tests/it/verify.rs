@@ -25,8 +25,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 fn a_rotten_key_in_one_replica_is_named() {
     let world = World::new(3, NODES);
     let cluster = Stores::cluster(world.clone(), NODES, Settings::default());
-    (0..NODES).for_each(|node| cluster.boot(node));
+    for node in 0..NODES {
+        cluster.boot(node);
+    }
     let changes = RegionChanger::new(world.clone(), Arc::new(cluster.clone()));
+
     let done = Arc::new(AtomicBool::new(false));
     let noted = done.clone();
     let outer = world.clone();
@@ -37,6 +40,7 @@ fn a_rotten_key_in_one_replica_is_named() {
         }
         let before = changes.verify_all().await;
         assert_eq!(before.found, Vec::<String>::new());
+
         let put = |n: u16, value: &'static str| {
             WriteOp::Put(Cf::Data, [&[3], &n.to_be_bytes()[..]].concat().into(), value.into())
         };
@@ -44,6 +48,7 @@ fn a_rotten_key_in_one_replica_is_named() {
             let ops = (0..1000).map(|n| put(n, if (node, n) == (1, 700) { "rotten" } else { "" })).collect();
             rotting.engine(node).write(WriteBatch { ops }).expect("memory does not fail");
         }
+
         let found = changes.verify_all().await.found;
         let named = found.len() == 1 && found[0].contains("r3 differs between s1 and s2 at");
         // The reported range must be a few records around the corrupted one, not the whole region.
@@ -53,6 +58,7 @@ fn a_rotten_key_in_one_replica_is_named() {
         );
         noted.store(true, Ordering::Relaxed);
     });
+
     let verdict = world.run(LIMIT, || done.load(Ordering::Relaxed));
     cluster.shut_down();
     world.shut_down();
