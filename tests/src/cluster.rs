@@ -257,6 +257,7 @@ impl Cluster {
             output(Command::new(binary()).args(["cert", "--certs-dir", &certs]).args(verb))
                 .expect("certificates are made");
         }
+
         let cluster = Self::bootstrap(Cluster {
             nodes: vec![],
             initial_nodes: nodes,
@@ -267,7 +268,9 @@ impl Cluster {
             was_awaited: AtomicBool::new(false),
             certs: Some(certs),
         });
-        cluster.nodes.iter().for_each(|node| drop(node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves")));
+        for node in &cluster.nodes {
+            node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves");
+        }
         cluster
     }
 
@@ -341,6 +344,7 @@ impl Cluster {
         let join: Vec<_> = self.nodes[..self.initial_nodes].iter().map(Node::address).collect();
         let node = &mut self.nodes[index];
         assert!(node.process.is_none(), "node {index} runs already");
+
         let log = File::options().create(true).append(true).open(&node.log_path).expect("log file");
         let mut command = Command::new(binary());
         command
@@ -362,6 +366,7 @@ impl Cluster {
         if let Some(power) = &node.power_failure {
             power.wire(&mut command);
         }
+
         node.process = Some(command.spawn().expect("flaredb starts"));
     }
 
@@ -450,6 +455,7 @@ impl Drop for Cluster {
                 let _ = child.wait();
             }
         }
+
         if std::thread::panicking() {
             self.dir.disable_cleanup(true);
             eprintln!("data and logs are kept in {}", self.dir.path().display());
@@ -457,7 +463,9 @@ impl Drop for Cluster {
                 let log = node.log();
                 let tail: Vec<_> = log.lines().rev().take(20).collect();
                 eprintln!("--- last lines of {}", node.log_path.display());
-                tail.iter().rev().for_each(|line| eprintln!("{line}"));
+                for line in tail.iter().rev() {
+                    eprintln!("{line}");
+                }
             }
         }
     }

@@ -25,17 +25,20 @@ pub async fn waiting_pids(monitor: &Client, dialect: Dialect) -> Result<BTreeSet
                        cardinality(pg_blocking_pids(pid) || pg_safe_snapshot_blocking_pids(pid)) > 0";
         return Ok(rows(blocked).await?.iter().map(|row| row.get(0)).collect());
     }
+
     // A prepared transaction has no session, and counts as the process 0.
     let mut waiting: BTreeSet<i32> = BTreeSet::new();
     if !rows("SELECT gid FROM pg_prepared_xacts").await?.is_empty() {
         let blocked = rows("SELECT pid FROM pg_stat_activity WHERE 0 = ANY (pg_blocking_pids(pid))").await?;
         waiting.extend(blocked.iter().map(|row| row.get::<_, i32>(0)));
     }
+
     let locks = rows("SELECT transaction, pid, granted, waits_for FROM flaredb.locks WHERE pid IS NOT NULL").await?;
     let requests: Vec<_> = locks.iter().filter(|row| !row.get::<_, bool>(2)).collect();
     if requests.is_empty() {
         return Ok(waiting);
     }
+
     // Find the open transactions in both views, because some holders of advisory locks appear only in `flaredb.locks`.
     let transactions = rows("SELECT transaction FROM flaredb.transactions").await?;
     let open: BTreeSet<&str> = transactions.iter().chain(&locks).map(|row| row.get(0)).collect();

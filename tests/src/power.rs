@@ -65,6 +65,7 @@ impl PowerFailure {
     /// number of bytes lost. The node's process must already be dead.
     pub fn fail(&self, data_dir: &Path) -> u64 {
         let synced = synced_bytes(&fs::read_to_string(&self.journal).expect("the shim kept a journal"));
+
         // Group the files by inode, because a sync through one hard link covers all. RocksDB ingests a file through a
         // second link, and syncs only that link.
         let mut inodes = BTreeMap::<u64, (PathBuf, u64)>::new();
@@ -73,6 +74,7 @@ impl PowerFailure {
             let (_, synced_length) = inodes.entry(fs::metadata(&path).expect("a file").ino()).or_insert((path, 0));
             *synced_length = bytes.max(*synced_length);
         }
+
         let mut lost = 0;
         for (path, synced_length) in inodes.into_values() {
             let size = fs::metadata(&path).expect("a file").len();

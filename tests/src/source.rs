@@ -59,6 +59,7 @@ impl SourceFile {
                 stripped.push('\n');
                 continue;
             }
+
             for inner in lines.by_ref() {
                 if inner == "}" {
                     break;
@@ -96,10 +97,11 @@ pub fn blank(text: &str) -> String {
 /// Returns the end of the comment or literal that starts at `at`, or `at` itself if none starts there.
 fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
-    let find = |from: usize, what: &[u8]| {
-        (from..bytes.len()).find(|&i| bytes[i..].starts_with(what)).map_or(bytes.len(), |i| i + what.len())
+    let find = |from: usize, needle: &[u8]| {
+        (from..bytes.len()).find(|&i| bytes[i..].starts_with(needle)).map_or(bytes.len(), |i| i + needle.len())
     };
     let in_word = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
+
     if rest.starts_with(b"//") {
         return find(at, b"\n") - usize::from(find(at, b"\n") > at && bytes[find(at, b"\n") - 1] == b'\n');
     }
@@ -113,6 +115,7 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
             return find(at + 2 + hashes, &close);
         }
     }
+
     match rest[0] {
         b'"' => quoted_end(bytes, at, b'"'),
         // Unlike a character literal, a lifetime has no closing quote nearby.

@@ -50,7 +50,8 @@ where
 {
     let deadline = now() + limit;
     let mut pace = Pacer::start();
-    let mut last = "the first probe did not answer".to_string();
+    let mut last_error = "the first probe did not answer".to_string();
+
     loop {
         let attempt = async {
             pace.next().await;
@@ -58,8 +59,8 @@ where
         };
         match timeout_at(deadline, attempt).await {
             Ok(Ok(value)) => return value,
-            Ok(Err(error)) => last = format!("{error:#}"),
-            Err(_) => panic!("{description}: not within {limit:?}; last: {last}"),
+            Ok(Err(error)) => last_error = format!("{error:#}"),
+            Err(_) => panic!("{description}: not within {limit:?}; last: {last_error}"),
         }
     }
 }

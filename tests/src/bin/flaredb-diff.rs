@@ -48,23 +48,27 @@ async fn main() -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(2));
         }
     };
+
     let failed = match &arguments.replay {
         _ if arguments.programs.count.is_some() || arguments.programs.replay.is_some() => {
             run_programs(&arguments).await?
         }
         Some(file) => {
-            let differ = compare_scripts(&std::fs::read_to_string(file)?, arguments.subject).await?;
-            differ.iter().for_each(|script| println!("{script}"));
-            println!("{} scripts differ", differ.len());
-            !differ.is_empty()
+            let differences = compare_scripts(&std::fs::read_to_string(file)?, arguments.subject).await?;
+            for script in &differences {
+                println!("{script}");
+            }
+            println!("{} scripts differ", differences.len());
+            !differences.is_empty()
         }
         None => {
-            let found = |difference: &str| println!("{difference}");
-            let report = compare_random(&arguments.settings, arguments.subject, arguments.workers, &found).await?;
+            let on_finding = |difference: &str| println!("{difference}");
+            let report = compare_random(&arguments.settings, arguments.subject, arguments.workers, &on_finding).await?;
             println!("{}", report.summary());
             !report.failures().is_empty()
         }
     };
+
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
@@ -72,13 +76,17 @@ async fn main() -> anyhow::Result<ExitCode> {
 /// failed.
 async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &Arguments) -> anyhow::Result<bool> {
     anyhow::ensure!(!matches!(subject, Subject::Distributed), "programs cannot run with --distribute");
+
     let checks_integrity = !programs.skips_integrity_check;
     if let Some(file) = &programs.replay {
-        let differ = program::replay_programs(&std::fs::read_to_string(file)?, checks_integrity).await?;
-        differ.iter().for_each(|script| println!("{script}"));
-        println!("-- {} programs differ", differ.len());
-        return Ok(!differ.is_empty());
+        let differences = program::replay_programs(&std::fs::read_to_string(file)?, checks_integrity).await?;
+        for script in &differences {
+            println!("{script}");
+        }
+        println!("-- {} programs differ", differences.len());
+        return Ok(!differences.is_empty());
     }
+
     let seeds = settings.seeds.start..settings.seeds.start.saturating_add(programs.count.unwrap_or_default());
     if programs.only_prints {
         for seed in seeds {
@@ -86,11 +94,15 @@ async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &A
         }
         return Ok(false);
     }
+
     let columnar = if let Subject::FlareDb(mode) = *subject { mode } else { "auto" };
     let options = program::Options { columnar, workers: *workers, checks_integrity, shows_known: programs.shows_known };
     let summary = program::compare_programs(seeds, options, &|script| println!("{script}")).await?;
+
     // Print the summary as SQL comments, so that the whole output can be replayed.
-    summary.to_string().lines().for_each(|line| println!("-- {line}"));
+    for line in summary.to_string().lines() {
+        println!("-- {line}");
+    }
     Ok(!summary.failures.is_empty() || summary.races > 0)
 }
 
@@ -103,6 +115,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
         replay: None,
         programs: ProgramArguments::default(),
     };
+
     let mut statements = None;
     while let Some(name) = arguments.next() {
         let mut value = || arguments.next().ok_or(format!("{name} needs a value"));
@@ -129,6 +142,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
             _ => return Err(format!("no option is called {name}")),
         }
     }
+
     let seeds = &mut parsed.settings.seeds;
     match statements {
         Some(statements) => parsed.settings.statements = statements,

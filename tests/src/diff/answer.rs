@@ -131,19 +131,18 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
         (Answer::Rows(header, theirs), Answer::Rows(other_header, ours)) => {
             let theirs = sort_unless_ordered(theirs, ordered);
             let ours = sort_unless_ordered(ours, ordered);
-            match theirs == ours {
-                true => (header != other_header).then_some(Class::Header),
-                false if are_rows_close(&theirs, &ours) => Some(Class::Digits),
-                false
-                    if are_rows_close(
-                        &sort_unless_ordered(&trim_trailing_spaces(&theirs), ordered),
-                        &sort_unless_ordered(&trim_trailing_spaces(&ours), ordered),
-                    ) =>
-                {
-                    Some(Class::Blanks)
-                }
-                false => Some(Class::Wrong),
+            if theirs == ours {
+                return (header != other_header).then_some(Class::Header);
             }
+            if are_rows_close(&theirs, &ours) {
+                return Some(Class::Digits);
+            }
+
+            let differs_only_in_blanks = are_rows_close(
+                &sort_unless_ordered(&trim_trailing_spaces(&theirs), ordered),
+                &sort_unless_ordered(&trim_trailing_spaces(&ours), ordered),
+            );
+            Some(if differs_only_in_blanks { Class::Blanks } else { Class::Wrong })
         }
         (theirs, ours) => (theirs != ours).then_some(Class::Wrong),
     }
@@ -191,10 +190,12 @@ pub fn outline(message: &str) -> String {
     for (at, part) in message.lines().next().unwrap_or_default().split('"').enumerate() {
         let quoted = at % 2 == 1;
         let keyword = !part.contains(|letter: char| !letter.is_ascii_uppercase());
-        match quoted {
-            true if keyword => outline.push_str(part),
-            true => outline.push('…'),
-            false => outline.extend(part.chars().filter(|letter| !letter.is_ascii_digit())),
+        if !quoted {
+            outline.extend(part.chars().filter(|letter| !letter.is_ascii_digit()));
+        } else if keyword {
+            outline.push_str(part);
+        } else {
+            outline.push('…');
         }
     }
     outline
@@ -241,6 +242,7 @@ mod tests {
         let ordered = [Line::simple("SELECT a FROM t ORDER BY id")];
         assert_eq!(compare(&ordered, &[rows(&["1", "2"])], &[rows(&["2", "1"])]), Some(Class::Wrong));
         assert_eq!(class(rows(&["1"]), rows(&["1", "1"])), Some(Class::Wrong));
+
         assert_eq!(class(rows(&["1.50"]), rows(&["1.5"])), Some(Class::Digits));
         assert_eq!(class(rows(&["0.1", "0.10", "3"]), rows(&["3", "0.10", "0.10"])), Some(Class::Digits));
         let pairs = |rows: &[[&str; 2]]| {
@@ -251,8 +253,10 @@ mod tests {
             class(pairs(&[["1", "t"], ["1.00", "f"]]), pairs(&[["1.00", "t"], ["1.00", "f"]])),
             Some(Class::Digits)
         );
+
         assert_eq!(class(rows(&["b  ", "a"]), rows(&["a", "b"])), Some(Class::Blanks));
         assert_eq!(class(rows(&["b  "]), rows(&["b", "b"])), Some(Class::Wrong));
+
         assert_eq!(class(rows(&["1"]), error("0A000")), Some(Class::Missing("no … for  rows".into())));
         assert_eq!(class(rows(&["1"]), error("42804")), Some(Class::Broken("42804 no … for  rows".into())));
         assert_eq!(class(error("22012"), rows(&["1"])), Some(Class::Taken("22012 no … for  rows".into())));

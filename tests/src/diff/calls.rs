@@ -47,10 +47,12 @@ impl StatementGenerator<'_> {
     }
 
     fn add_over_clause(&mut self, call: Tree, scope: &Scope, order: &str) -> Tree {
-        let partition = self.once_in(2).then(|| {
+        let mut partition = None;
+        if self.once_in(2) {
             let keys: Scope = scope.iter().filter(|name| name.kind.has_order()).cloned().collect();
-            Tree::form(Sort::Part, "PARTITION BY {} ", [self.pick(&keys).tree])
-        });
+            partition = Some(Tree::form(Sort::Part, "PARTITION BY {} ", [self.pick(&keys).tree]));
+        }
+
         let descending = self.pick(&["", "", " DESC"]);
         let frame = self.pick(&FRAMES);
         let template = format!("{{}} OVER ({{}}ORDER BY {order}{descending}{frame})");
@@ -73,6 +75,7 @@ impl StatementGenerator<'_> {
         let kind = rule.gives.unwrap_or_else(|| self.pick(&KINDS));
         let (rows, scope) = self.argument_rows(rule, kind);
         let call = self.apply(rule, kind, &scope, 0);
+
         // Some aggregates depend on the order of their input.
         let (name, arguments) = rule.template.split_once('(').expect("a call");
         let call = match self.below(4) {
@@ -83,6 +86,7 @@ impl StatementGenerator<'_> {
             }
             _ => call,
         };
+
         let group = self.pick(&["", "", " GROUP BY n % 2"]);
         Tree::form(Sort::Query, &format!("SELECT {{}} FROM {{}}{group}"), [call, rows])
     }
@@ -118,6 +122,7 @@ impl StatementGenerator<'_> {
         if rule.holes.iter().any(|hole| matches!(hole, Hole::Any | Hole::Other)) && rule.gives.is_some() {
             kinds.push(self.pick(&KINDS));
         }
+
         let count = 1 + self.below(MAX_ROWS);
         let rows: Vec<Tree> = (1..=count)
             .map(|number| {
@@ -126,9 +131,11 @@ impl StatementGenerator<'_> {
                 Tree::form(Sort::Part, &template, values)
             })
             .collect();
+
         let names: Vec<String> = (1..=kinds.len()).map(|at| format!("x{at}")).collect();
         let columns: String = names.iter().map(|name| format!(", {name}")).collect();
         let tree = Tree::form(Sort::Source, &format!("(VALUES {{}}) AS v(n{columns})"), [Tree::list(", ", 1, rows)]);
+
         let name = |text: &str, kind| Name { tree: Tree::text(Sort::Value, text), kind, aggregate: false };
         let scope = names.iter().zip(&kinds).map(|(text, &kind)| name(text, kind));
         (tree, scope.chain([name("n", Kind::Int4)]).collect())

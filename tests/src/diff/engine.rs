@@ -54,6 +54,7 @@ impl Engine {
             };
             let answer = timeout(PATIENCE, attempt).await;
             let answer = answer.unwrap_or_else(|_| Answer::Lost(format!("no answer within {PATIENCE:?}")));
+
             let lost = matches!(answer, Answer::Lost(_));
             answers.push(answer);
             if lost {
@@ -71,6 +72,7 @@ impl Engine {
             Ok(messages) => messages,
             Err(error) => return error_answer(&error),
         };
+
         let mut answer = Answer::Done(0);
         for message in messages {
             match (message, &mut answer) {
@@ -95,6 +97,7 @@ impl Engine {
                 sink.send(self.copy_output.clone().into()).await?;
                 return Ok(Answer::Done(sink.finish().await?));
             }
+
             let parts: Vec<Bytes> = self.client.copy_out(sql).await?.try_collect().await?;
             self.copy_output = parts.concat();
             let rows = if sql.contains("binary") {
@@ -122,14 +125,17 @@ impl Engine {
                 Err(error) => return error_answer(&error),
             };
         }
+
         let statement = &prepared[sql];
         if statement.params().len() != bound.parameters.len() {
             return Answer::Lost(format!("the server knows {} parameters", statement.params().len()));
         }
+
         let mut values = Vec::new();
         for (parameter, wire_type) in bound.parameters.iter().zip(statement.params()) {
             values.push(encoder.bind(parameter, wire_type, bound.binary).await);
         }
+
         let fetched = async {
             let mut stream = pin!(self.client.query_raw(statement, values).await?);
             let mut rows = Vec::new();

@@ -192,7 +192,10 @@ impl StatementGenerator<'_> {
 
     fn column(&mut self, kind: Kind, scope: &Scope) -> Option<Tree> {
         let fitting: Vec<usize> = (0..scope.len()).filter(|&at| scope[at].kind == kind).collect();
-        (!fitting.is_empty()).then(|| scope[self.pick(&fitting)].tree.clone())
+        if fitting.is_empty() {
+            return None;
+        }
+        Some(scope[self.pick(&fitting)].tree.clone())
     }
 
     /// Generates a literal of type `kind`, written plain, quoted or with a cast.
@@ -200,17 +203,21 @@ impl StatementGenerator<'_> {
         let plain = !kind.plain().is_empty() && !self.once_in(8);
         // An unquoted number gets its type from its spelling, not from `kind`: integer without a decimal point, else
         // numeric.
-        let (style, pool) = match plain {
-            true => (LiteralStyle::Plain, kind.plain()),
-            false if self.once_in(3) => (LiteralStyle::Quoted, kind.values()),
-            false => (LiteralStyle::Cast, kind.values()),
+        let (style, pool) = if plain {
+            (LiteralStyle::Plain, kind.plain())
+        } else if self.once_in(3) {
+            (LiteralStyle::Quoted, kind.values())
+        } else {
+            (LiteralStyle::Cast, kind.values())
         };
+
         let values = [self.pick(pool), self.pick(pool)];
         let kind = match (style, kind) {
             (LiteralStyle::Plain, Kind::Int2 | Kind::Int8) => Kind::Int4,
             (LiteralStyle::Plain, Kind::Float4 | Kind::Float8) => Kind::Numeric,
             _ => kind,
         };
+
         let mut literal = Literal { kind, look: style, values: values.map(|value| Some(value.to_owned())) };
         if self.once_in(30) {
             literal.values[1] = None;

@@ -76,7 +76,9 @@ impl StatementGenerator<'_> {
         let source = self.build_from_clause(outer, 1, depth);
         let scope = source.scope(outer);
         let condition = self.filter(&scope, depth);
-        let aggregate = (kind.has_extremes() && self.once_in(2)).then(|| self.pick(&["min({})", "max({})"]));
+
+        let aggregate =
+            if kind.has_extremes() && self.once_in(2) { Some(self.pick(&["min({})", "max({})"])) } else { None };
         match (aggregate, source.unique_order()) {
             (Some(aggregate), _) => {
                 let item = Tree::form(Sort::Value, aggregate, [self.value(kind, &scope, depth.min(1))]);
@@ -101,30 +103,34 @@ impl StatementGenerator<'_> {
     }
 
     fn filter(&mut self, scope: &Scope, depth: usize) -> Tree {
-        let condition = (!self.once_in(3)).then(|| {
+        let mut clause = None;
+        if !self.once_in(3) {
             let condition = self.condition(scope, depth);
-            Tree::form(Sort::Part, " WHERE {}", [condition])
-        });
-        Tree::list("", 0, condition)
+            clause = Some(Tree::form(Sort::Part, " WHERE {}", [condition]));
+        }
+        Tree::list("", 0, clause)
     }
 
     fn select(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         let most = 1 + self.below(3);
         let source = self.build_from_clause(outer, most, depth);
         let scope = source.scope(outer);
+
         let distinct = self.once_in(8).then(|| Tree::text(Sort::Part, "DISTINCT "));
         let order = match (&distinct, source.unique_order()) {
             (None, Some(order)) if self.once_in(2) => Some(self.order_by_clause(order)),
             _ => None,
         };
-        let mut seen = scope.clone();
+
+        let mut item_scope = scope.clone();
         if let Some(order) = source.unique_order()
             && self.once_in(6)
         {
-            seen.extend(kinds.iter().map(|&kind| self.window(kind, &scope, &order)));
+            item_scope.extend(kinds.iter().map(|&kind| self.window(kind, &scope, &order)));
         }
-        let items: Vec<Tree> = kinds.iter().map(|&kind| self.value(kind, &seen, depth.min(2))).collect();
+        let items: Vec<Tree> = kinds.iter().map(|&kind| self.value(kind, &item_scope, depth.min(2))).collect();
         let condition = self.filter(&scope, depth);
+
         Tree::form(
             Sort::Query,
             "SELECT {}{} FROM {}{}{}",
@@ -134,15 +140,17 @@ impl StatementGenerator<'_> {
 
     /// Generates an ORDER BY clause, sometimes with LIMIT and OFFSET. The column list `order` must leave no ties.
     fn order_by_clause(&mut self, order: String) -> Tree {
-        let limit = self.once_in(3).then(|| {
+        let mut clauses = Vec::new();
+        if self.once_in(3) {
             let rows = self.number_of(&["1", "2", "3"]);
-            Tree::form(Sort::Part, " LIMIT {}", [rows])
-        });
-        let offset = self.once_in(6).then(|| {
+            clauses.push(Tree::form(Sort::Part, " LIMIT {}", [rows]));
+        }
+        if self.once_in(6) {
             let rows = self.number_of(&["0", "1", "2"]);
-            Tree::form(Sort::Part, " OFFSET {}", [rows])
-        });
-        let pages = Tree::list("", 0, limit.into_iter().chain(offset));
+            clauses.push(Tree::form(Sort::Part, " OFFSET {}", [rows]));
+        }
+        let pages = Tree::list("", 0, clauses);
+
         let descending = self.pick(&["", " DESC"]);
         Tree::form(Sort::Order, &format!(" ORDER BY {order}{descending}{{}}"), [pages])
     }
@@ -152,17 +160,22 @@ impl StatementGenerator<'_> {
         let source = self.build_from_clause(outer, 2, depth);
         let scope = source.scope(outer);
         let own_scope = source.scope(&Scope::new());
+
         let count = self.below(3);
         let comparable: Scope = own_scope.iter().filter(|name| name.kind.has_order()).cloned().collect();
         let keys: Vec<Name> = (0..count).filter(|_| !comparable.is_empty()).map(|_| self.pick(&comparable)).collect();
+
         let mut names = keys.clone();
         for _ in 0..4 {
             names.push(self.aggregate(&own_scope, depth));
         }
         names.extend(kinds.iter().filter_map(|&kind| self.min_or_max_call(kind, &own_scope)));
+
         let items: Vec<Tree> = kinds.iter().map(|&kind| self.value(kind, &names, depth.min(1))).collect();
         let condition = self.filter(&scope, depth);
-        let group = (!keys.is_empty()).then(|| {
+
+        let mut group = None;
+        if !keys.is_empty() {
             let keys = Tree::list(", ", 1, keys.into_iter().map(|key| key.tree));
             let template = self.pick(&[
                 " GROUP BY {}",
@@ -171,12 +184,15 @@ impl StatementGenerator<'_> {
                 " GROUP BY ROLLUP ({})",
                 " GROUP BY CUBE ({})",
             ]);
-            Tree::form(Sort::Part, template, [keys])
-        });
-        let having = self.once_in(3).then(|| {
+            group = Some(Tree::form(Sort::Part, template, [keys]));
+        }
+
+        let mut having = None;
+        if self.once_in(3) {
             let condition = self.condition(&names, depth.min(1));
-            Tree::form(Sort::Part, " HAVING {}", [condition])
-        });
+            having = Some(Tree::form(Sort::Part, " HAVING {}", [condition]));
+        }
+
         Tree::form(
             Sort::Query,
             "SELECT {} FROM {}{}{}{}",
@@ -217,12 +233,14 @@ impl StatementGenerator<'_> {
             );
             return Tree::form(Sort::Query, &template, [first, last]);
         }
+
         let inner = self.query(kinds, outer, depth - 1);
         let columns: Vec<String> = (1..=kinds.len()).map(|at| format!("c{at}")).collect();
         let columns = columns.join(", ");
         let scope: Scope = (1..=kinds.len())
             .map(|at| Name { tree: Tree::text(Sort::Value, format!("c{at}")), kind: kinds[at - 1], aggregate: false })
             .collect();
+
         let condition = self.filter(&scope, 1);
         let template = format!("WITH {name}({columns}) AS ({{}}) SELECT {columns} FROM {name}{{}}");
         Tree::form(Sort::Query, &template, [inner, condition])
@@ -238,6 +256,7 @@ impl StatementGenerator<'_> {
             let columns = vec![("c1".to_owned(), kinds[0]), ("c2".to_owned(), kinds[1])];
             return (tree, Relation { alias, columns, has_unique_id: false });
         }
+
         let at = self.below(self.schema.tables.len());
         let table = &self.schema.tables[at];
         // The first relation has no alias, as in most real statements.
@@ -279,6 +298,7 @@ impl StatementGenerator<'_> {
         if depth > 1 && self.once_in(10) {
             return self.join_lateral(left, depth);
         }
+
         let (right, relation) = self.relation(outer, depth);
         let shared: Vec<String> = relation
             .columns
@@ -288,6 +308,7 @@ impl StatementGenerator<'_> {
             })
             .map(|(name, _)| name.clone())
             .collect();
+
         let join = self.pick(&JOINS);
         let way = self.below(8);
         // NATURAL joins on all common columns, so each of them must be comparable and occur only once on the left.
@@ -303,11 +324,13 @@ impl StatementGenerator<'_> {
             }
             _ => Vec::new(),
         };
+
         for (name, kind) in &relation.columns {
             let count = left.unqualified_columns.entry(name.clone()).or_insert((0, *kind));
             count.0 += usize::from(!merged.contains(name));
         }
         left.relations.push(relation);
+
         left.tree = match way {
             0 if !unclear => Tree::form(Sort::Source, &format!("{{}} NATURAL {join} {{}}"), [left.tree, right]),
             _ if !merged.is_empty() => {
@@ -334,6 +357,7 @@ impl StatementGenerator<'_> {
         if !kind.has_order() {
             return Tree::text(Sort::Value, "true");
         }
+
         let partners: Vec<String> = before
             .iter()
             .flat_map(|relation| relation.columns.iter().map(move |column| (relation, column)))

@@ -85,6 +85,7 @@ impl<'a> Work<'a> {
             }
             return Ok(());
         }
+
         let is_selected = |position: &u64| self.settings.position.is_none_or(|only| only == *position);
         for position in (0..POSITIONS).filter(is_selected) {
             for case in cases(&schema, seed, position) {
@@ -107,7 +108,10 @@ impl<'a> Work<'a> {
             let mut report = self.report.lock();
             report.statements += case.runs.len() as u64;
             report.refused += refused as u64;
-            report.open.extend(is_open.then_some(origin));
+            if is_open {
+                report.open.push(origin);
+            }
+
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let is_reported = class.has_message() && report.kinds(class) > 0;
             // Only count this mismatch, without shrinking or printing it, if its error message was already reported or
@@ -117,12 +121,14 @@ impl<'a> Work<'a> {
                 return Ok(());
             }
         }
+
         let class = judgement.class.expect("it differs");
         let case = pair.shrink(case, schema, &class).await;
         let outline = if class.has_message() { String::new() } else { statement_shape(&case, schema) };
         if self.report.lock().knows(&class, &outline) {
             return Ok(());
         }
+
         let smallest = pair.shrink_tables(&case, schema, &class).await?;
         let judgement = pair.judge(&case, &smallest).await;
         let text = show(&class, &smallest, &judgement, origin);

@@ -80,6 +80,7 @@ fn random_table(name: &'static str, kinds: &[Kind], rng: &mut ChaCha8Rng) -> Tab
             columns.push(Column { name, kind });
         }
     }
+
     let count = rng.random_range(0..=MAX_ROWS);
     let mut rows = Vec::new();
     for id in 1..=count {
@@ -91,6 +92,7 @@ fn random_table(name: &'static str, kinds: &[Kind], rng: &mut ChaCha8Rng) -> Tab
         }
         rows.push(row);
     }
+
     let indexed = columns[1..]
         .iter()
         .filter(|column| column.kind.has_order() && rng.random_ratio(1, 5))

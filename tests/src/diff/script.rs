@@ -75,12 +75,14 @@ fn parse_line(line: &str) -> Option<Line> {
     let Some((sql, binding)) = line.rsplit_once("; -- ") else {
         return Some(Line::simple(line.trim_end().strip_suffix(';')?));
     };
+
     let (format, mut rest) = binding.split_once(' ').unwrap_or((binding, ""));
     let binary = match format {
         "binary" => true,
         "text" => false,
         _ => return None,
     };
+
     let mut parameters = Vec::new();
     while !rest.is_empty() {
         let (parameter, behind) = parse_parameter(rest)?;
@@ -98,6 +100,7 @@ fn parse_parameter(text: &str) -> Option<(Parameter, &str)> {
     if let Some(rest) = text.strip_prefix("NULL") {
         return Some((Parameter { kind, value: None }, rest));
     }
+
     let mut value = String::new();
     let mut rest = text.strip_prefix('\'')?;
     loop {

@@ -64,6 +64,7 @@ impl Servers {
         for database in [&ours, &other] {
             client.batch_execute(&format!("CREATE DATABASE {database}")).await?;
         }
+
         let connection = self.postgres.connection(&ours);
         let other = self.postgres.connection(&other);
         let worker_connection = || self.clusters[worker].nodes()[0].connection();
@@ -72,10 +73,12 @@ impl Servers {
             Subject::Distributed => (worker_connection(), distribution::OPTIONS.to_owned()),
             Subject::Control => (other, OTHER_PLANS.to_owned()),
         };
+
         let cluster = matches!(subject, Subject::Distributed).then(|| Arc::clone(&self.clusters[worker]));
         if let Some(cluster) = &cluster {
             distribution::prepare(cluster).await?;
         }
+
         let encoder = Encoder::connect(&connection).await?;
         let flaredb = Engine::connect(format!("{second} options='{LIMIT} {options}'")).await?;
         let postgres = Engine::connect(format!("{connection} options='{LIMIT}'")).await?;
@@ -86,16 +89,17 @@ impl Servers {
     }
 }
 
-/// Compares random statements. Calls `found` with each new difference as soon as it is found.
+/// Compares random statements. Calls `on_finding` with each new difference as soon as it is found.
 pub async fn compare_random(
     settings: &Settings,
     subject: Subject,
     workers: usize,
-    found: &(dyn Fn(&str) + Sync),
+    on_finding: &(dyn Fn(&str) + Sync),
 ) -> Result<Report> {
     let servers = Servers::start(subject, workers).await;
-    let work = Work::new(settings, found);
-    let hands = (0..workers).map(|worker| {
+    let work = Work::new(settings, on_finding);
+
+    let tasks = (0..workers).map(|worker| {
         let servers = &servers;
         let work = &work;
         async move {
@@ -103,7 +107,7 @@ pub async fn compare_random(
             work.take_part(&mut pair).await
         }
     });
-    try_join_all(hands).await?;
+    try_join_all(tasks).await?;
     Ok(work.report())
 }
 

@@ -51,11 +51,13 @@ impl ServerPair {
                 self.try_simplify_case(&mut case, schema, class, |case| case.runs = runs).await;
             }
         }
+
         for protocol in [Protocol::Simple, Protocol::Text] {
             if case.protocol != Protocol::Simple && case.protocol != protocol {
                 self.try_simplify_case(&mut case, schema, class, |case| case.protocol = protocol).await;
             }
         }
+
         let Place::Block(changes) = case.place.clone() else { return case };
         if !changes.is_empty() {
             self.try_simplify_case(&mut case, schema, class, |case| case.place = Place::Block(vec![])).await;
@@ -63,6 +65,7 @@ impl ServerPair {
         if case.writes.is_none() {
             self.try_simplify_case(&mut case, schema, class, |case| case.place = Place::Autocommit).await;
         }
+
         for at in (0..changes.len()).rev() {
             if let Place::Block(left) = &case.place
                 && at < left.len()
@@ -115,6 +118,7 @@ impl ServerPair {
         let named = |name: &str| sql.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| word == name);
         let mut smallest = schema.clone();
         smallest.tables.retain(|table| named(table.name));
+
         // Try without indexes and without the columns that the statement does not name. Most mismatches do not need
         // them.
         let bare = |table: &mut Table| {
@@ -126,11 +130,13 @@ impl ServerPair {
             }
         };
         self.try_simplify_tables(&mut smallest, case, class, |tables| tables.iter_mut().for_each(bare)).await?;
+
         for at in 0..smallest.tables.len() {
             for index in (0..smallest.tables[at].indexed.len()).rev() {
                 let change = |tables: &mut [Table]| drop(tables[at].indexed.drain(index..=index));
                 self.try_simplify_tables(&mut smallest, case, class, change).await?;
             }
+
             let mut width = smallest.tables[at].rows.len();
             while width > 0 {
                 for from in (0..smallest.tables[at].rows.len()).step_by(width).rev() {
@@ -141,6 +147,7 @@ impl ServerPair {
                 width /= 2;
             }
         }
+
         self.create(&smallest).await?;
         Ok(smallest)
     }

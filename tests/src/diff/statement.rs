@@ -64,6 +64,7 @@ impl Case {
                 let begin = std::iter::once("BEGIN").chain(changes.iter().map(String::as_str));
                 lines.push(Line::simple(begin.collect::<Vec<_>>().join("; ")));
             }
+
             lines.push(self.statement(values, tag));
             lines.extend(table.map(|table| Line::simple(table.select())));
             match (&self.place, table) {
@@ -90,22 +91,24 @@ impl Case {
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
-    let mut maker = StatementGenerator { rng, schema, relations: 0 };
-    let statements = match maker.below(21) {
-        0..5 => maker.same_filter_statements(),
-        5..10 => vec![(maker.random_query(), None)],
-        10 => vec![maker.joined_write()],
-        11 => vec![maker.insert()],
-        12 => vec![maker.merge()],
-        13 => return vec![maker.copy()],
-        20 => vec![(maker.small_query(), None)],
-        _ => vec![(maker.call(), None)],
+    let mut generator = StatementGenerator { rng, schema, relations: 0 };
+
+    let statements = match generator.below(21) {
+        0..5 => generator.same_filter_statements(),
+        5..10 => vec![(generator.random_query(), None)],
+        10 => vec![generator.joined_write()],
+        11 => vec![generator.insert()],
+        12 => vec![generator.merge()],
+        13 => return vec![generator.copy()],
+        20 => vec![(generator.small_query(), None)],
+        _ => vec![(generator.call(), None)],
     };
-    let protocol = maker.pick(&[Protocol::Simple, Protocol::Simple, Protocol::Text, Protocol::Binary]);
-    let changes = maker.preceding_writes();
+
+    let protocol = generator.pick(&[Protocol::Simple, Protocol::Simple, Protocol::Text, Protocol::Binary]);
+    let changes = generator.preceding_writes();
     let mut cases = Vec::new();
     for (tree, writes) in statements {
-        let place = match maker.below(10) {
+        let place = match generator.below(10) {
             0..3 => Place::Block(changes.clone()),
             // Prefer a transaction block for writes, because restoring the rows after an autocommit takes longer than
             // ROLLBACK.
@@ -145,6 +148,7 @@ impl<'a> StatementGenerator<'a> {
                 Tree::form(Sort::Value, "id BETWEEN {} AND {}", ends)
             }
         };
+
         let [one, other] = [(); 2].map(|()| table.columns[self.below(table.columns.len())].name);
         let [first, second] = [(); 2].map(|()| self.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]));
         let aggregate = self.pick(&["count", "sum", "min", "max"]);
@@ -154,6 +158,7 @@ impl<'a> StatementGenerator<'a> {
             2 => (format!("{other} AS {one}, id"), format!(" ORDER BY {}.{one}{first}, id{second}", table.name)),
             _ => (other.to_owned(), format!(" ORDER BY {one}{first}, id{second}")),
         };
+
         let pages = self.pick(&["", "", " LIMIT 2", " OFFSET 1", " LIMIT 1 OFFSET 2", " LIMIT 0"]);
         Tree::form(Sort::Query, &format!("SELECT {list} FROM {} WHERE {{}}{order}{pages}", table.name), [keys])
     }
@@ -169,13 +174,16 @@ impl<'a> StatementGenerator<'a> {
             let key = self.number_of(&["1", "2", "3", "4"]);
             condition = Tree::form(Sort::Value, &format!("{{}} AND id {operator} {{}}"), [condition, key]);
         }
+
         let filter = Tree::list("", 0, [Tree::form(Sort::Part, " WHERE {}", [condition])]);
         let order = Tree::list("", 0, [Tree::text(Sort::Order, " ORDER BY id")]);
         let select = Tree::form(Sort::Query, &format!("SELECT id FROM {table}{{}}{{}}"), [filter.clone(), order]);
+
         let returning = self.once_in(4).then(|| Tree::text(Sort::Part, " RETURNING id"));
         let returning = Tree::list("", 0, returning);
         let delete =
             Tree::form(Sort::Part, &format!("DELETE FROM {table}{{}}{{}}"), [filter.clone(), returning.clone()]);
+
         let update = Tree::form(
             Sort::Part,
             &format!("UPDATE {table} SET {{}}{{}}{{}}"),
@@ -212,6 +220,7 @@ impl<'a> StatementGenerator<'a> {
         let other = self.pick_table();
         let other_name = other.name;
         let key = format!("o.{}", other.columns[0].name);
+
         let mut scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let columns = self.non_key_columns(other_name);
         scope.extend(columns.into_iter().map(|(name, kind)| Name {
@@ -219,11 +228,13 @@ impl<'a> StatementGenerator<'a> {
             kind,
             aggregate: false,
         }));
+
         let depth = self.below(3);
         let condition = self.condition(&scope, depth);
         // Join on a key, so that each target row matches at most one row. With several matches, the result is
         // unspecified.
         let filter = Tree::form(Sort::Part, &format!(" WHERE {key} = {table}.id AND ({{}})"), [condition]);
+
         let tree = if self.once_in(2) {
             Tree::form(Sort::Part, &format!("DELETE FROM {table} USING {other_name} o{{}}"), [filter])
         } else {
@@ -240,6 +251,7 @@ impl<'a> StatementGenerator<'a> {
             let columns = self.non_key_columns(table);
             self.pick(&columns)
         };
+
         let keyed = self.schema.tables.iter().any(|candidate| candidate.name == table && candidate.keyed);
         if !keyed || self.once_in(3) {
             let source = self.pick_table().name;
@@ -253,16 +265,20 @@ impl<'a> StatementGenerator<'a> {
             let template = format!("INSERT INTO {table} (id, {name}) SELECT id + 100, {{}} FROM {source} WHERE {{}}");
             return (Tree::form(Sort::Part, &template, [value, condition]), Some(table));
         }
+
         let qualified: Scope = scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let mut with_excluded = qualified.clone();
         with_excluded.push(Name { tree: Tree::text(Sort::Value, format!("excluded.{name}")), kind, aggregate: false });
+
         let key = self.number_of(&["1", "2", "3", "50"]);
         let value = self.literal(kind);
         let set = self.value(kind, &with_excluded, 2);
-        let filter = self.once_in(2).then(|| {
+        let mut filter = None;
+        if self.once_in(2) {
             let condition = self.condition(&with_excluded, 2);
-            Tree::form(Sort::Part, " WHERE {}", [condition])
-        });
+            filter = Some(Tree::form(Sort::Part, " WHERE {}", [condition]));
+        }
+
         let template = format!(
             "INSERT INTO {table} (id, {name}) VALUES ({{}}, {{}}) ON CONFLICT (id) DO UPDATE SET {name} = {{}}{{}}"
         );
@@ -273,6 +289,7 @@ impl<'a> StatementGenerator<'a> {
     fn merge(&mut self) -> (Tree, Option<&'static str>) {
         let (table, target_scope) = self.pick_target();
         let other = self.pick_table();
+
         let scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let name = |(name, kind): (&str, Kind)| Name {
             tree: Tree::text(Sort::Value, format!("o.{name}")),
@@ -281,6 +298,7 @@ impl<'a> StatementGenerator<'a> {
         };
         let others: Scope = self.non_key_columns(other.name).into_iter().map(name).collect();
         let both: Scope = scope.into_iter().chain(others.clone()).collect();
+
         let condition = self.condition(&both, 1);
         let set = self.assignments(&both, table);
         let (column, kind) = self.pick(&self.non_key_columns(table));
@@ -294,6 +312,7 @@ impl<'a> StatementGenerator<'a> {
                 [value],
             ),
         ];
+
         let template = format!("MERGE INTO {table} USING {} o ON o.id = {table}.id{{}}", other.name);
         (Tree::form(Sort::Part, &template, [Tree::list("", 1, clauses)]), Some(table))
     }
@@ -308,6 +327,7 @@ impl<'a> StatementGenerator<'a> {
             "(FORMAT binary)",
             "(FORMAT binary)",
         ];
+
         let options = self.pick(&OPTIONS);
         let protocol = Protocol::Simple;
         let runs = vec![0];
@@ -316,6 +336,7 @@ impl<'a> StatementGenerator<'a> {
             let tree = Tree::form(Sort::Part, &format!("COPY ({{}}) TO STDOUT {options}"), [query]);
             return Case { tree, writes: None, protocol, place: Place::Autocommit, runs, source: None };
         }
+
         let table = self.pick_table().name;
         let tree = Tree::text(Sort::Part, format!("COPY {table} FROM STDIN {options}"));
         let place = Place::Block(vec![format!("DELETE FROM {table}")]);

@@ -166,8 +166,12 @@ impl Tree {
         let mut order: Vec<usize> = (0..literals.len()).collect();
         order.sort_by_key(|&at| literals[at].declared_type().is_none());
         let parameters = order.iter().map(|&at| literals[at].parameter(values)).collect();
+
         let mut numbers = vec![0; literals.len()];
-        order.iter().enumerate().for_each(|(number, &at)| numbers[at] = number + 1);
+        for (number, &at) in order.iter().enumerate() {
+            numbers[at] = number + 1;
+        }
+
         let mut numbers = numbers.into_iter();
         let mut sql = String::new();
         self.write(&mut sql, &mut |literal| {
@@ -259,17 +263,18 @@ impl Tree {
         found.into_iter().map(|(_, cut)| cut).collect()
     }
 
-    fn collect_shrink_steps(&self, path: &mut Vec<usize>, found: &mut Vec<(usize, ShrinkStep)>) {
+    fn collect_shrink_steps(&self, path: &mut Vec<usize>, steps: &mut Vec<(usize, ShrinkStep)>) {
         let size = self.size();
         if matches!(self.sort, Sort::Value | Sort::Query | Sort::Source) && size > 1 {
             self.visit_descendants(self.sort, &mut Vec::new(), &mut |way, inner| {
-                found.push((size - inner.size(), ShrinkStep::Hoist(path.clone(), way.to_vec())));
+                steps.push((size - inner.size(), ShrinkStep::Hoist(path.clone(), way.to_vec())));
             });
         }
         if self.sort == Sort::Value && size > 1 {
-            found.extend(LEAVES.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
+            steps.extend(LEAVES.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
         }
-        found.extend(self.fallback.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
+        steps.extend(self.fallback.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
+
         if let Body::List(_, least, items) = &self.body {
             let mut width = items.len();
             while width > 0 {
@@ -277,15 +282,16 @@ impl Tree {
                     let to = (from + width).min(items.len());
                     if items.len() - (to - from) >= *least {
                         let saved = items[from..to].iter().map(Tree::size).sum();
-                        found.push((saved, ShrinkStep::Drop(path.clone(), from, to)));
+                        steps.push((saved, ShrinkStep::Drop(path.clone(), from, to)));
                     }
                 }
                 width /= 2;
             }
         }
+
         for (at, child) in self.children().iter().enumerate() {
             path.push(at);
-            child.collect_shrink_steps(path, found);
+            child.collect_shrink_steps(path, steps);
             path.pop();
         }
     }

@@ -52,12 +52,14 @@ fn decode_numeric(raw: &[u8]) -> Option<String> {
     if *sign >= SPECIAL {
         return Some(format!("{sign:04x}"));
     }
+
     let weight = i32::from(*weight as i16);
     let digit = |at: i32| usize::try_from(weight - at).ok().and_then(|at| digits.get(at)).copied().unwrap_or(0);
     let mut text = if *sign == 0 { String::new() } else { "-".to_owned() };
     let whole: String = (0..=weight.max(0)).rev().map(|at| format!("{:04}", digit(at))).collect();
     let whole = whole.trim_start_matches('0');
     text.push_str(if whole.is_empty() { "0" } else { whole });
+
     if *decimals > 0 {
         let fraction: String = (1..=i32::from(decimals.div_ceil(4))).map(|at| format!("{:04}", digit(-at))).collect();
         text.push('.');

@@ -106,10 +106,12 @@ impl Comparison {
         if self.corruption.is_some() {
             return Verdict::Different(Symptom::Corruption, self.flaredb.steps.len());
         }
+
         let at = common_prefix(&self.postgres, &self.flaredb);
         let (Some(theirs), Some(ours)) = (self.postgres.events.get(at), self.flaredb.events.get(at)) else {
             return Verdict::Equal;
         };
+
         // Find the step at which the runs diverge. If the two events belong to different steps, a step that was waiting
         // for a lock has finished on only one of the servers.
         let step = if self.waiting_steps(at).contains(&ours.step) { ours.step } else { theirs.step };
@@ -118,6 +120,7 @@ impl Comparison {
             Some(Answer::Refused(state, _)) => state,
             Some(_) => SUCCESS,
         });
+
         if let Some(reason) = self.unspecified_reason(at, step, outcomes) {
             return Verdict::Unspecified(reason, step);
         }
@@ -131,6 +134,7 @@ impl Comparison {
             };
             return Verdict::Unspecified(reason, begin);
         }
+
         let symptom = match outcomes {
             [SUCCESS, SUCCESS] if self.flaredb.steps[step].session == INSPECTOR => Symptom::Contents,
             [SUCCESS, SUCCESS] => Symptom::Rows,
@@ -158,7 +162,9 @@ impl Comparison {
         let mut waiters = Vec::new();
         for event in &self.postgres.events[..events] {
             waiters.retain(|step| *step != event.step);
-            waiters.extend(event.answer.is_none().then_some(event.step));
+            if event.answer.is_none() {
+                waiters.push(event.step);
+            }
         }
         waiters
     }
@@ -172,11 +178,13 @@ impl Comparison {
         if outcomes[0] == "40P01" {
             return Some("the victim of a deadlock");
         }
+
         let skips = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::SkipsLocked(_)));
         let meets_lock = skips || outcomes.iter().any(|outcome| LOCK_CONFLICTS.contains(outcome));
         if meets_lock && self.waiting_steps(at).iter().any(|waiter| *waiter != step) {
             return Some("the locks that a waiting statement holds already");
         }
+
         if outcomes.contains(&WAIT) && errors.iter().all(Option::is_some) {
             return Some("whether a statement fails before or after its wait");
         }
@@ -186,12 +194,14 @@ impl Comparison {
         if matches!(outcomes[0], WAIT | "55P03") && self.is_reader_during_reindex(step) {
             return Some("the locks of indexes, by which PostgreSQL's REINDEX and readers wait for each other");
         }
+
         let has_release =
             || steps[..step].iter().any(|other| other.tree.effects().contains(&&Effect::ReleasesSavepoint));
         let has_same_answer = self.postgres.answer(step) == self.flaredb.answer(step);
         if outcomes[0] == WAIT && self.waiting_steps(at).contains(&step) && has_same_answer && has_release() {
             return Some("how long PostgreSQL waits for a row lock of a released savepoint");
         }
+
         let is_definition = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::Defines(_)));
         let fails_next = match outcomes {
             [SUCCESS, state] => self.postgres.error(step + 1) == Some(state),
@@ -260,6 +270,7 @@ impl Comparison {
             let is_same_error = theirs.error(at).is_some() && theirs.error(at) == ours.error(at);
             let is_same_answer = is_same_error || theirs.answer(at) == ours.answer(at);
             let differs = !is_same_answer || theirs.has_waited(at) != ours.has_waited(at);
+
             match step.session {
                 INSPECTOR if differs => line(format!("-- at the end: {}", step.tree.sql(0))),
                 INSPECTOR => continue,
@@ -272,7 +283,10 @@ impl Comparison {
                 line(format!("  -- both: {}", describe_outcome(theirs, &Trace::default(), at)));
             }
         }
-        self.corruption.iter().for_each(|finding| line(format!("-- {finding}")));
+
+        if let Some(finding) = &self.corruption {
+            line(format!("-- {finding}"));
+        }
         text
     }
 }
@@ -304,6 +318,7 @@ fn describe_outcome(trace: &Trace, other: &Trace, step: usize) -> String {
         (Some(answer), _) => answer.to_string(),
         (None, _) => "not run".to_owned(),
     };
+
     let wait = if trace.has_waited(step) { "waits, then " } else { "" };
     wait.chars().chain(answer.replace('\n', " ").chars().take(ANSWER_WIDTH_MAX)).collect()
 }

@@ -108,17 +108,18 @@ struct ProgramRunner<'a> {
     on_finding: &'a (dyn Fn(&str) + Sync),
 }
 
-/// Generates one program per seed, and compares its runs on PostgreSQL and FlareDB. Calls `found` at once with the
+/// Generates one program per seed, and compares its runs on PostgreSQL and FlareDB. Calls `on_finding` at once with the
 /// script of each reported difference. Fails if PostgreSQL cannot be set up.
 pub async fn compare_programs(
     seeds: impl Iterator<Item = u64>,
     options: Options,
-    found: &(dyn Fn(&str) + Sync),
+    on_finding: &(dyn Fn(&str) + Sync),
 ) -> Result<Summary> {
-    let run = ProgramRunner { options, summary: Mutex::default(), on_finding: found };
+    let run = ProgramRunner { options, summary: Mutex::default(), on_finding };
     let postgres = start_postgres().await?;
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().next();
+
     let postgres = &postgres;
     let shared = &run;
     let next_seed = &next_seed;
@@ -132,6 +133,7 @@ pub async fn compare_programs(
         }
         anyhow::Ok(())
     };
+
     try_join_all((0..options.workers).map(work)).await?;
     Ok(run.summary.into_inner())
 }
@@ -148,6 +150,7 @@ impl ProgramRunner<'_> {
                 summary.count_comparison(&comparison, seed);
                 summary.equal += usize::from(verdict == Verdict::Equal);
             }
+
             let cause = match verdict {
                 Verdict::Equal => None,
                 Verdict::Unspecified(reason, step) => {
@@ -156,6 +159,7 @@ impl ProgramRunner<'_> {
                 }
                 Verdict::Different(..) => self.shrink_and_record(tester, seed, &program, comparison).await?,
             };
+
             let Some(cause) = cause.filter(|&at| at < program.len()) else { break };
             let session = program[cause].session;
             match program[cause].action {
@@ -189,12 +193,14 @@ impl ProgramRunner<'_> {
             summary.races += 1;
             return Ok(None);
         }
+
         shrinker.isolate(&suspects).await?;
         let mut cause = shrinker.cached_plan_cause();
         if cause.is_none() {
             shrinker.simplify().await?;
             cause = shrinker.cached_plan_cause();
         }
+
         let program = shrinker.program;
         let origins = shrinker.origins;
         let comparison = shrinker.comparison;
@@ -206,6 +212,7 @@ impl ProgramRunner<'_> {
             );
             return Ok(cause);
         }
+
         // The program calls a counter function (1, 2, 3, …), so the order in which rows are visited decides which row
         // gets which number. Not every order can be tried on PostgreSQL, so accept answers that are permutations of
         // each other.
@@ -216,6 +223,7 @@ impl ProgramRunner<'_> {
             self.record_known_difference(seed, "left open: which row draws which number".to_owned(), &comparison);
             return Ok(Some(origins[at]));
         }
+
         match tester.verdict(&program, &comparison).await? {
             Verdict::Equal => unreachable!("shrinking keeps a difference"),
             Verdict::Unspecified(reason, step) => {

@@ -120,6 +120,7 @@ impl Server {
                 self.sessions.insert(name, session);
             }
         }
+
         let statements = match self.dialect {
             Dialect::Postgres => [
                 "DROP SCHEMA IF EXISTS public, app CASCADE",
@@ -144,6 +145,7 @@ impl Server {
         variant: Option<Variant>,
     ) -> Result<Trace> {
         self.reset().await?;
+
         let mut steps = program.to_vec();
         let mut names: Vec<char> = program.iter().map(|step| step.session).chain([INSPECTOR]).collect();
         names.sort_unstable();
@@ -160,6 +162,7 @@ impl Server {
                 steps.pop();
             }
         }
+
         let mut scheduler = StepScheduler {
             server: self,
             reference_trace: reference,
@@ -167,6 +170,7 @@ impl Server {
             running_steps: Vec::new(),
         };
         scheduler.run(steps, variant).await?;
+
         let relations = match reference {
             Some(reference) => reference.relations.clone(),
             None => self.relations().await?,
@@ -237,6 +241,7 @@ impl StepScheduler<'_> {
                 let task = async move { session.send(&tree.sql(0), &action).await };
                 self.running_steps.push((step, tokio::runtime::Handle::current().spawn(task)));
             }
+
             let mut events = self.wait_until_done_or_blocked(next).await?;
             events.sort_by_key(|event| (Some(event.step) != next, event.step));
             self.trace.events.extend(events);
@@ -284,6 +289,7 @@ impl StepScheduler<'_> {
                 }
             }
         }
+
         let waiter = new_step.filter(|step| self.running_steps.iter().any(|(at, _)| at == step));
         events.extend(waiter.map(|step| Event { step, answer: None }));
         Ok(events)

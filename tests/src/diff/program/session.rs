@@ -80,6 +80,7 @@ impl Connection {
             frontend::query(sql, &mut self.output)?;
             return self.exchange(if let Action::Copy(data) = action { data } else { "" }).await;
         };
+
         let position = self.prepared.iter().position(|candidate| candidate == sql);
         let name = position.unwrap_or(self.prepared.len()).to_string();
         if position.is_none() {
@@ -90,6 +91,7 @@ impl Connection {
             }
             self.prepared.push(sql.to_owned());
         }
+
         let encode = |value: &i32, out: &mut BytesMut| {
             out.extend_from_slice(value.to_string().as_bytes());
             Ok(IsNull::No)
@@ -132,6 +134,7 @@ impl Connection {
                 Some(_) => {}
             }
         }
+
         rows.sort();
         Ok(error.unwrap_or(Answer::Rows(header, rows)))
     }

@@ -50,6 +50,7 @@ impl<'a> Shrinker<'a> {
         self.try_remove(|at| at > last).await?;
         let trace = self.comparison.postgres.clone();
         self.try_remove(|at| at != last && trace.error(at).is_some()).await?;
+
         let accesses_rows = |step: &Step| {
             !step.is_definition()
                 && step.tree.effects().iter().any(|effect| matches!(effect, Effect::Reads(_) | Effect::Writes(..)))
@@ -58,6 +59,7 @@ impl<'a> Shrinker<'a> {
             |(step, origin): (&Step, &usize)| accesses_rows(step) && *origin != last && !suspects.contains(origin);
         let bystanders = Vec::from_iter(self.program.iter().zip(&self.origins).map(is_bystander));
         self.try_remove(|at| bystanders[at]).await?;
+
         for width in [8, 3, 1] {
             self.remove_steps(width).await?;
         }
@@ -97,13 +99,18 @@ impl<'a> Shrinker<'a> {
         let mut kept_positions: Vec<usize> = Vec::new();
         for (at, step) in self.program.iter().enumerate() {
             if step.ends_block() {
-                kept_positions.extend(open.contains(&step.session).then_some(at));
+                if open.contains(&step.session) {
+                    kept_positions.push(at);
+                }
                 open.retain(|session| *session != step.session);
             } else if !is_removed(at) {
-                open.extend(matches!(step.action, Action::Begin(_)).then_some(step.session));
+                if matches!(step.action, Action::Begin(_)) {
+                    open.push(step.session);
+                }
                 kept_positions.push(at);
             }
         }
+
         let candidate = Vec::from_iter(kept_positions.iter().map(|&at| self.program[at].clone()));
         let is_smaller = candidate.len() < self.program.len() && self.try_candidate(candidate).await?;
         if is_smaller {
@@ -123,6 +130,7 @@ impl<'a> Shrinker<'a> {
                 let tree = &self.program[at].tree;
                 let smaller = tree.cut(cut);
                 let is_wanted = (smaller.effects().len() < tree.effects().len()) == removes_effects;
+
                 // Apply the cut to all steps with the same SQL text, so that they still share one prepared statement.
                 let mut candidate = self.program.clone();
                 for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {
@@ -142,10 +150,12 @@ impl<'a> Shrinker<'a> {
         if self.stopwatch.elapsed() > TIME_MAX {
             return Ok(false);
         }
+
         let reference = self.tester.reference(&candidate).await?;
         if count_invalid_steps(&reference) > count_invalid_steps(&self.comparison.postgres) {
             return Ok(false);
         }
+
         let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
         let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
             // Keep the smaller program even if it shows wrong table contents instead of a wrong answer. The wrong
@@ -156,6 +166,7 @@ impl<'a> Shrinker<'a> {
             (Verdict::Different(before, _), Verdict::Different(after, _)) => before == after,
             _ => false,
         };
+
         if is_kept {
             self.program = candidate;
             self.comparison = comparison;

@@ -62,6 +62,7 @@ impl Tester {
                 (Server::connect(Dialect::FlareDb, &cluster.nodes()[0].connection()).await?, cluster)
             }
         };
+
         let flaredb = server.run(program, Some(&postgres), None).await?;
         let mut corruption = None;
         if !flaredb.is_broken() {
@@ -70,6 +71,7 @@ impl Tester {
             }
             self.flaredb = Some((server, cluster));
         }
+
         if (0..program.len()).any(|step| missing_feature(flaredb.answer(step)).is_some()) {
             postgres = self.postgres.run(&with_refusals(program, &flaredb), Some(&postgres), None).await?;
         }

@@ -30,12 +30,15 @@ impl Generator {
             let prefix = if schema == "app" { "TABLE app." } else { "TEMP TABLE " };
             let mut statements = vec![sql!("CREATE {}{} (LIKE public.{} INCLUDING ALL)", prefix, &name, &name)];
             statements.push(self.initial_rows(&copy));
-            statements.extend(self.has_feature(Feature::Roles).then(|| sql!("GRANT ALL ON {} TO alice, bob", &copy)));
+            if self.has_feature(Feature::Roles) {
+                statements.push(sql!("GRANT ALL ON {} TO alice, bob", &copy));
+            }
             statements
         };
         let function = |signature: &str, result: &str| {
             sql!("CREATE FUNCTION {} IMMUTABLE {}", signature, self.function_body(result))
         };
+
         let has_functions = self.has_feature(Feature::PureFunctions);
         choose!(self;
             6 => table("app"),

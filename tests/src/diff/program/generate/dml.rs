@@ -54,7 +54,8 @@ impl Generator {
                 if self.has_unique_id(&other) { "j." } else { "x." },
             ),
             2 if self.has_feature(Feature::Locking) => {
-                let (limit, lock) = (sql!("{} LIMIT 1", self.total_order(&other)), self.locking_clause(&other).or(""));
+                let limit = sql!("{} LIMIT 1", self.total_order(&other));
+                let lock = self.locking_clause(&other).or("");
                 let query = sql!("SELECT x.id FROM {} x{}{}{}", self.read_source(&other), self.filter(), limit, lock);
                 (sql!(" WHERE x.id = {}", sql!("({})", query).or("1")), "x.")
             },
@@ -76,6 +77,7 @@ impl Generator {
             _ => self.new_value(column),
         };
         let row = || sql!("({})", Tree::list(", ", columns.len(), columns.iter().map(value)));
+
         let offset = if is_upsert { self.random_between(0, 2) } else { self.next_serial() };
         let other = self.pick_relation();
         let rows = choose!(self;
@@ -89,6 +91,7 @@ impl Generator {
                 "(id, {}) SELECT id + {}, id FROM {} ORDER BY id", self.pick(&["ref", "n"]), offset, input.unwrap_or_default(),
             ).or("(id) VALUES (1)"),
         );
+
         let conflict = if is_upsert { self.on_conflict(target).or("") } else { sql!("") };
         sql!("INSERT INTO {} AS x {}{}", self.relation_name(target), rows, conflict).with(Effect::Writes(target.table))
     }
@@ -119,6 +122,7 @@ impl Generator {
         ];
         let left_out = self.random_between(0, 4) as usize;
         let arms = arms.into_iter().enumerate().filter(|(at, _)| *at != left_out).map(|(_, arm)| arm);
+
         let outputs = sql!("x.id + {} AS {}", self.random_between(0, 3), self.writable_columns().join(", x."));
         let source = sql!("SELECT {} FROM {} x{}", outputs, self.read_source(&self.pick_relation()), self.filter());
         sql!(

@@ -151,14 +151,19 @@ struct Generator {
 /// replace `auto` by `force`.
 pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
-    let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
+    let mut features = Vec::new();
+    for (feature, percent) in FEATURES {
+        if random.random_ratio(percent, 100) {
+            features.push(feature);
+        }
+    }
     if features.contains(&Feature::LargeTable) {
         // With a large table, disable the features that call a function for each row, because the program would be too
         // slow.
         features
             .retain(|feature| !matches!(feature, Feature::Triggers | Feature::VolatileFunctions | Feature::Routines));
     }
+
     let mut generator = Generator {
         random: RefCell::new(random),
         features,
@@ -171,12 +176,10 @@ pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
         serial: Cell::new(5),
         steps: Vec::new(),
     };
+
     generator.create_schema_objects();
-    generator.add_workload(if columnar == "auto" && generator.has_feature(Feature::Columnar) {
-        "force"
-    } else {
-        columnar
-    });
+    let columnar = if columnar == "auto" && generator.has_feature(Feature::Columnar) { "force" } else { columnar };
+    generator.add_workload(columnar);
     generator.steps
 }
 

@@ -27,6 +27,7 @@ impl Generator {
             ));
             self.emit(sql!("CREATE FUNCTION norm(text) RETURNS text IMMUTABLE {}", self.function_body("lower($1)")));
         }
+
         if self.has_feature(Feature::Domains) {
             let value =
                 if has_functions && self.chance(40) { sql!("weight(VALUE)").or("VALUE") } else { sql!("VALUE") };
@@ -71,10 +72,12 @@ impl Generator {
         let is_row = self.chance(78);
         let is_instead = is_row && target.kind == RelationKind::View;
         let timing = if is_instead { "INSTEAD OF" } else { self.pick(&["BEFORE", "AFTER"]) };
+
         let mut events = Vec::from_iter(["INSERT", "UPDATE", "DELETE"].into_iter().filter(|_| self.chance(65)));
         if events.is_empty() {
             events.push(if is_instead { "UPDATE" } else { "UPDATE OF n, ref" });
         }
+
         let is_stable = is_row && timing == "BEFORE" && self.chance(6);
         let has_transition = !is_row && timing == "AFTER" && target.kind != RelationKind::View && self.chance(60);
         let mut referencing = String::new();
@@ -92,6 +95,7 @@ impl Generator {
                 (0..self.random_between(1, 2)).map(|_| self.trigger_action(&target, is_row, timing == "BEFORE")),
             )
         };
+
         let options = if is_stable { sql!(" STABLE").or("") } else { self.function_options() };
         let body =
             sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Effect::PlPgSql);
@@ -108,6 +112,7 @@ impl Generator {
         let is_deferred = is_row && timing == "AFTER" && self.chance(15);
         let (constraint, clause) =
             if is_deferred { ("CONSTRAINT ", " INITIALLY DEFERRED") } else { ("", &referencing[..]) };
+
         let events = Tree::list(" OR ", 1, events.into_iter().map(Tree::from));
         let head = sql!("CREATE {}TRIGGER {} {} {} ON {}{}", constraint, &name, timing, events, &target.name, clause);
         let trigger = sql!("{} FOR EACH {} EXECUTE FUNCTION {}()", head, level, &name);

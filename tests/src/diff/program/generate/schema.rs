@@ -23,6 +23,7 @@ impl Generator {
         if self.has_feature(Feature::Sequences) {
             self.emit("CREATE SEQUENCE seq");
         }
+
         self.add_immutable_functions();
         if self.has_feature(Feature::Namesakes) && self.chance(70) {
             self.emit("SET search_path = app, public");
@@ -33,12 +34,16 @@ impl Generator {
         {
             self.emit("CREATE TABLE public.log (source text, detail text)");
         }
+
         let tables =
             if self.has_feature(Feature::ForeignKeys) { self.pick(&[2, 2, TABLES_MAX]) } else { self.pick(&[1, 2]) };
-        (0..tables).for_each(|table| self.create_table(table));
+        for table in 0..tables {
+            self.create_table(table);
+        }
         if self.has_feature(Feature::VolatileFunctions) {
             self.add_volatile_functions();
         }
+
         let makers: [(Feature, ObjectGenerator); 6] = [
             (Feature::Indexes, |generator| generator.emit(generator.create_index())),
             (Feature::Views, Generator::create_view),
@@ -53,6 +58,7 @@ impl Generator {
                 make(self);
             }
         }
+
         if self.has_feature(Feature::Roles) {
             self.emit("GRANT ALL ON ALL TABLES IN SCHEMA public TO alice, bob");
             self.emit(sql!(
@@ -121,34 +127,46 @@ impl Generator {
         let kind = if is_partitioned { RelationKind::PartitionedTable } else { RelationKind::Table };
         let mut relation =
             Relation { name: format!("t{table}"), table, kind, unique_columns: Vec::new(), has_deferrable_key: false };
+
         let mut elements =
             Vec::from_iter(self.writable_columns().into_iter().map(|column| self.column_definition(column)));
         if self.chance(12) {
             elements.push(sql!("g int GENERATED ALWAYS AS ({}) STORED", self.integer_expression("")));
         }
         let is_large = self.has_feature(Feature::LargeTable) && table == 0;
-        elements.extend(is_large.then(|| sql!("pad text")));
+        if is_large {
+            elements.push(sql!("pad text"));
+        }
+
         for (column, constraint, percent) in
             [("id", "PRIMARY KEY", 88), ("u", "UNIQUE", if is_partitioned { 0 } else { 45 })]
         {
             if self.chance(percent) {
                 let deferral = if self.chance(5) { self.deferral() } else { "" };
-                relation.unique_columns.extend(deferral.is_empty().then_some(column));
-                relation.has_deferrable_key |= !deferral.is_empty();
+                if deferral.is_empty() {
+                    relation.unique_columns.push(column);
+                } else {
+                    relation.has_deferrable_key = true;
+                }
                 elements.push(sql!("{} ({}){}", constraint, column, deferral));
             }
         }
+
         self.relations.push(relation.clone());
-        elements.extend(self.chance(45).then(|| sql!("CONSTRAINT valid {}", self.check_constraint())));
+        if self.chance(45) {
+            elements.push(sql!("CONSTRAINT valid {}", self.check_constraint()));
+        }
         if self.has_feature(Feature::ForeignKeys) {
             elements.extend(self.foreign_key(table).map(|key| sql!("CONSTRAINT {}_ref {}", &relation.name, key)));
         }
+
         let definition = sql!("CREATE TABLE public.{} ({})", &relation.name, Tree::list(", ", 1, elements));
         if is_partitioned {
             self.create_partitions(&relation, definition)
         } else {
             self.emit(definition)
         }
+
         self.emit(self.initial_rows(&relation.name));
         if is_large {
             let rows =
@@ -156,6 +174,7 @@ impl Generator {
             self.emit(sql!("INSERT INTO t0 (id, u, n, s, pad) {}", rows));
             self.emit("ANALYZE t0");
         }
+
         if !is_partitioned && self.chance(self.percent_if_enabled(Feature::Inheritance, 75)) {
             let name = format!("{}_child", relation.name);
             self.emit(sql!(
@@ -229,6 +248,7 @@ impl Generator {
         if !self.chance(30) {
             return;
         }
+
         let base = self.pick_table();
         let name = format!("r{}", self.next_serial());
         let (event, action, write) = match self.pick(&[0, 1]) {
@@ -240,6 +260,7 @@ impl Generator {
         // The rows that meet this condition are alike in the view, so the order of the join cannot matter.
         let condition = "x.id = old.id AND x.n = old.n";
         let rule = format!("CREATE RULE write AS ON {event} TO {name} DO INSTEAD {action} WHERE {condition}");
+
         let view = sql!("CREATE VIEW public.{} AS SELECT x.id, x.n FROM {} x", &name, &base.name);
         self.emit(view.with(Effect::Defines(name.clone())));
         self.emit(sql!("{} RETURNING x.id, x.n + 1", &rule).with(Effect::Uses(name.clone())));
@@ -280,6 +301,7 @@ impl Generator {
             4 if table.table > 0 => sql!("ref IN (SELECT y.id FROM t0 y WHERE {})", self.predicate("y.")).with(Effect::Reads(0)),
         ).or("true")
         };
+
         let clauses = choose!(self;
             7 => sql!("USING ({}){}", condition(), self.maybe(50, || sql!(" WITH CHECK ({})", condition()))),
             2 => sql!("FOR {} USING ({})", self.pick(&["SELECT", "UPDATE", "DELETE"]), condition()),

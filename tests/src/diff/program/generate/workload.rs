@@ -32,15 +32,18 @@ impl Generator {
                 self.steps.extend(self.prepare(session));
             }
         }
+
         let end = self.steps.len() + WORKLOAD_STEPS;
         while self.steps.len() < end {
             self.focus_table = self.pick(&self.relations).table;
             sessions.rotate_left(self.random_between(0, count as u32) as usize);
             self.is_contended = self.chance(self.percent_if_enabled(Feature::Concurrency, 65));
-            let episode = match self.is_contended {
-                true => self.interleaving(&mut sessions),
-                false if self.chance(28) => self.transaction(&mut sessions[0], true),
-                false => self.operation(&mut sessions[0], true),
+            let episode = if self.is_contended {
+                self.interleaving(&mut sessions)
+            } else if self.chance(28) {
+                self.transaction(&mut sessions[0], true)
+            } else {
+                self.operation(&mut sessions[0], true)
             };
             self.steps.extend(episode);
         }
@@ -73,13 +76,15 @@ impl Generator {
         if self.chance(4 + self.percent_if_enabled(Feature::Sequences, 10)) {
             steps.push(Step::simple(session.name, "SET TRANSACTION READ ONLY"));
         }
+
         session.in_block = true;
         for _ in 0..self.random_between(1, if is_alone { 4 } else { 3 }) {
             steps.extend(self.operation(session, is_alone));
         }
-        steps.extend(
-            std::mem::take(&mut session.cursors).iter().map(|cursor| Step::simple(session.name, self.fetch(cursor))),
-        );
+        for cursor in &std::mem::take(&mut session.cursors) {
+            steps.push(Step::simple(session.name, self.fetch(cursor)));
+        }
+
         session.in_block = false;
         steps.push(Step::control(session.name, if self.chance(85) { Action::Commit } else { Action::Rollback }));
         steps
@@ -190,6 +195,7 @@ impl Generator {
             2 => sql!("UPDATE {} x SET {}", self.relation_name(&relation), self.assignments("x.")),
             1 => sql!("DELETE FROM {} x", self.relation_name(&relation)),
         );
+
         vec![
             sql!("DECLARE {} CURSOR FOR {} FOR UPDATE OF x", &name, query).with(Effect::Defines(name.clone())),
             sql!("FETCH {}", &name).with(Effect::Uses(name.clone())),
