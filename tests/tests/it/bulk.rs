@@ -25,21 +25,28 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
     let mut cluster = Cluster::launch_with(3, &[], true);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", (1..=14_000).rev()).await.unwrap();
     rows(&client, "COMMIT").await;
     rows(&client, "CREATE UNIQUE INDEX ON t (s)").await;
     rows(&client, "CREATE TABLE u (LIKE t INCLUDING INDEXES)").await;
     rows(&client, "INSERT INTO u SELECT * FROM t").await;
+
     rows(&client, "BEGIN; CREATE TABLE open AS SELECT * FROM u; TRUNCATE t").await;
     copy(&client, "t", 1..=5_000).await.unwrap();
+
     cluster.cut_power(&[0, 1, 2]);
-    (0..3).for_each(|index| cluster.start(index));
+    for index in 0..3 {
+        cluster.start(index);
+    }
     cluster.wait_ready().await;
+
     let client = cluster.nodes()[0].connect().await.unwrap();
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "14000|42000");
     assert_eq!(rows(&client, "SELECT count(*), sum(n), to_regclass('open') IS NULL FROM u").await, "14000|42000|t");
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 0, lpad('9999', 200, '0'))").await, "23505");
+
     // The cluster counts as ready once two of its three nodes are up, so retry until the third has caught up.
     let verify = || async { cluster.nodes()[0].ctl(&["region", "verify", "--all"]) };
     wait::until("all replicas are equal", Duration::from_secs(60), verify).await;
@@ -68,10 +75,12 @@ async fn unordered_loads_of_several_chunks_are_merged() {
 async fn schema_changes_see_each_row_of_a_large_table() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "CREATE TABLE p (a int8, b int, UNIQUE (b, a))").await;
     rows(&client, "INSERT INTO p SELECT g, -g FROM generate_series(0, 2999) g UNION ALL SELECT 1, NULL").await;
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, a int, b int)").await;
     rows(&client, "INSERT INTO t SELECT g, g % 3000, -g % 3000 FROM generate_series(1, 9000) g").await;
+
     let key = "ADD FOREIGN KEY (a, b) REFERENCES p (a, b) MATCH FULL";
     let changes = [(key, "23503"), ("ADD CHECK (a <> 1 OR b IS NOT NULL)", "23514"), ("ALTER b SET NOT NULL", "23502")];
     // The scan turns from rows to column blocks after row 2048.
@@ -83,11 +92,14 @@ async fn schema_changes_see_each_row_of_a_large_table() {
         }
         rows(&client, &format!("UPDATE t SET a = 1, b = -1 WHERE id = {id}")).await;
     }
+
     rows(&client, "BEGIN; DELETE FROM p WHERE a = 2999").await;
     assert_eq!(refusal(&client, &format!("ALTER TABLE t {key}")).await, "23503");
     rows(&client, "ROLLBACK").await;
+
     rows(&client, &format!("ALTER TABLE t {key}; CREATE INDEX ON t (b); SET enable_seqscan = off")).await;
     assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t WHERE b = -1").await, "7|30100");
+
     rows(&client, "ALTER TABLE t ALTER id TYPE int8").await;
     let jobs = "SELECT string_agg(kind, ', ' ORDER BY job_id) FROM flaredb.jobs \
         WHERE state = 'succeeded' AND done = 9000 AND kind <> 'statistics'";
@@ -100,16 +112,19 @@ async fn scans_of_column_blocks_see_every_change() {
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     let earlier = node.connect().await.unwrap();
+
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=21_000).await.unwrap();
     rows(&client, "SAVEPOINT twice").await;
     let twice = copy(&client, "t", 21_000..23_000).await.unwrap_err();
     assert_eq!(twice.code().map(|code| code.code()), Some("23505"));
     rows(&client, "ROLLBACK TO twice; COMMIT").await;
+
     let totals = "SELECT count(*), sum(n), count(s) FROM t";
     assert_eq!(rows(&client, "SELECT count(*) FROM t").await, "21000");
     assert_eq!(rows(&earlier, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {totals}")).await, "21000|63000|21000");
     assert!(crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] > 4e6);
+
     for (change, expected) in [
         ("UPDATE t SET n = n + 5, s = NULL WHERE id = 77", "21000|63005|20999"),
         ("DELETE FROM t WHERE id BETWEEN 701 AND 1400", "20300|60905|20299"),
@@ -124,6 +139,7 @@ async fn scans_of_column_blocks_see_every_change() {
         let part = "SELECT count(*), sum(n) FROM t WHERE id BETWEEN 7001 AND 14000";
         assert_eq!(rows(&client, part).await, "7000|21000", "a part of a block without {change}");
     }
+
     rows(&earlier, "COMMIT").await;
     rows(&client, "ALTER TABLE t DROP n, ADD n int DEFAULT 2").await;
     assert_eq!(rows(&client, totals).await, "20303|40606|20302");
@@ -135,9 +151,11 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     let block_bytes = || async { crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] };
+
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=63_000).await.unwrap();
     rows(&client, "COMMIT").await;
+
     let built = wait::until("all blocks are built", Duration::from_secs(60), || async {
         let built = block_bytes().await;
         // Three of the four blocks take less than 300 kB.
@@ -146,9 +164,11 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     })
     .await;
     assert!(built < 4e5, "{built}");
+
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
     assert_eq!(block_bytes().await, built, "a new block would have only the column n");
+
     rows(&client, "UPDATE t SET n = n + 1 WHERE id IN (19999, 20000)").await;
     assert_eq!(rows(&client, "SELECT sum(n) FROM t").await, "189002");
 }
@@ -158,10 +178,12 @@ async fn blocks_follow_a_leadership_transfer() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
+
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=3_000).await.unwrap();
     rows(&client, "COMMIT; SET flaredb.columnar = force").await;
     assert_eq!(rows(&client, "SELECT count(s) FROM t").await, "3000");
+
     wait::until("every store has led the table, and has its block", Duration::from_secs(120), || async {
         let stores = node.ctl(&["store", "list"])?;
         let regions = node.ctl(&["region", "list", "--table", "t"])?;
@@ -184,15 +206,18 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     let block_bytes = || async { crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] };
+
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n numeric(9, 1), s text)").await;
     copy(&client, "t", (1..=50_000).rev()).await.unwrap();
     rows(&client, "COMMIT").await;
     assert_eq!(block_bytes().await, 0.0, "the rows did not come in the key's order");
+
     rows(&client, "ANALYZE t").await;
     let built = block_bytes().await;
     assert!((1e5..1e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
+
     // Arrow's decimals cannot hold NaN. A query on the other columns must still work, although the columnar cache
     // stores all columns of a row together.
     rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
@@ -203,11 +228,13 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
 async fn statistics_come_by_themselves_and_change_plans() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "BEGIN; CREATE TABLE big (id int PRIMARY KEY, n int, s text); CREATE TABLE small AS SELECT 3 AS n")
         .await;
     copy(&client, "big", 1..=10_000).await.unwrap();
     rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
     rows(&client, "SET flaredb.columnar = off; SELECT count(*) FROM small").await;
+
     // Test all three index choices with a single EXPLAIN. The first planning triggers an automatic ANALYZE, so a second
     // statement might already be planned with statistics.
     let explain = "EXPLAIN SELECT * FROM big a WHERE n IN (1, 2, 3) UNION ALL SELECT * FROM big b WHERE s > '1' \
@@ -219,6 +246,7 @@ async fn statistics_come_by_themselves_and_change_plans() {
             plan.contains("using big_pkey on big c"),
         )
     };
+
     assert_eq!(choices().await, ([true, false], false), "without statistics");
     tests::wait::until("the plans follow the statistics", tests::cluster::READY_LIMIT, || async {
         let now = choices().await;
@@ -233,14 +261,18 @@ async fn statistics_come_by_themselves_and_change_plans() {
 async fn staged(client: &Client, other: &Client, before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;
+
     let storage = "SELECT relfilenode FROM pg_class WHERE relname = 't'";
     let blank = rows(client, storage).await;
+
     let mut sink = std::pin::pin!(client.copy_in("COPY t (id) FROM STDIN").await.unwrap());
     sink.send(Bytes::from(String::from_iter((1..=12_000).map(|id| format!("{id}\n"))))).await.unwrap();
     let progress = "SELECT relid::regclass, command, tuples_processed, bytes_processed FROM pg_stat_progress_copy";
     shows(other, progress, "t|COPY FROM|12000|60894").await;
+
     rows(other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM witness").await;
     rows(other, meanwhile).await;
+
     let copied = sink.finish().await.map_err(|error| error.code().expect("an SQL error").code().to_owned());
     let is_swapped = rows(client, storage).await != blank;
     if is_swapped {
@@ -266,6 +298,7 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
     let client = cluster.nodes()[0].connect().await.unwrap();
     let other = cluster.nodes()[1].connect().await.unwrap();
     rows(&client, "CREATE TABLE witness (id int)").await;
+
     for (before, meanwhile, outcome, count) in [
         ("", "INSERT INTO t VALUES (0); COMMIT", Ok(false), "12001"),
         ("", "INSERT INTO t VALUES (7); COMMIT", Err("23505".to_owned()), "1"),
@@ -277,13 +310,18 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
         assert_eq!(staged(&client, &other, before, meanwhile).await, outcome, "{before} / {meanwhile}");
         assert_eq!(rows(&other, "SELECT count(*) FROM t").await, count, "{before} / {meanwhile}");
     }
+
     // Cut the power while the next bulk load is in progress and not committed.
     let mut open = std::pin::pin!(client.copy_in("COPY witness FROM STDIN").await.unwrap());
     open.send(Bytes::from("1\n".repeat(12_000))).await.unwrap();
     shows(&other, "SELECT tuples_processed FROM pg_stat_progress_copy", "12000").await;
+
     cluster.cut_power(&[0, 1, 2]);
-    (0..3).for_each(|index| cluster.start(index));
+    for index in 0..3 {
+        cluster.start(index);
+    }
     cluster.wait_ready().await;
+
     let client = cluster.nodes()[2].connect().await.unwrap();
     assert_eq!(rows(&client, "SELECT count(*), (SELECT count(*) FROM witness) FROM t").await, "12000|0");
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 11999)").await, "23505");
@@ -294,12 +332,14 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     let other = cluster.nodes()[0].connect().await.unwrap();
+
     let insert = |value: &str| format!("INSERT INTO t SELECT g, {value} FROM generate_series(1, 20000) g");
     rows(&client, "SET flaredb.columnar = force; CREATE TABLE witness ()").await;
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE CHECK (n > 0))").await;
     for (value, code) in [("g % 19999 + 1", "23505"), ("20000 - g", "23514"), ("nullif(g, 19000)", "23502")] {
         assert_eq!(refusal(&client, &insert(value)).await, code);
     }
+
     rows(&other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM witness").await;
     let storage = async || rows(&client, "SELECT relfilenode FROM pg_class WHERE relname = 't'").await;
     let blank = storage().await;
@@ -332,12 +372,15 @@ async fn sizes_and_the_progress_of_an_index_are_real() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     let other = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, s text); CREATE VIEW v AS SELECT 1").await;
     let empty =
         "SELECT pg_total_relation_size('t'), pg_relation_size('v'), pg_table_size('t_pkey'), pg_table_size(7) IS NULL";
     assert_eq!(rows(&client, empty).await, "0|0|0|t");
+
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (500)").await;
     copy(&client, "t", 1..=1000).await.unwrap();
+
     rows(&other, "BEGIN; UPDATE t SET n = 1 WHERE id = 1").await;
     tokio::join!(rows(&client, "CREATE INDEX CONCURRENTLY i ON t (n)"), async {
         shows(
@@ -348,6 +391,7 @@ async fn sizes_and_the_progress_of_an_index_are_real() {
         .await;
         rows(&other, "ROLLBACK").await;
     });
+
     let sizes = "SELECT pg_table_size('t') / 100000, pg_relation_size('i') = pg_indexes_size('t'), pg_indexes_size('t') > 20000, \
         pg_total_relation_size('t') = pg_database_size('postgres'), (SELECT count(*) FROM pg_stat_progress_create_index)";
     shows(&client, sizes, "2|t|t|t|0").await;
@@ -358,6 +402,7 @@ async fn sizes_and_the_progress_of_an_index_are_real() {
 async fn statistics_skip_blocks_but_not_their_newer_rows() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "SET flaredb.columnar = 'force'").await;
     let select_list =
         "g AS id, g::int8 * 2 AS n, date '2000-01-01' + g / 100 AS day, (g / 4.0)::numeric(12, 2) AS price";
@@ -365,6 +410,7 @@ async fn statistics_skip_blocks_but_not_their_newer_rows() {
     rows(&client, &format!("INSERT INTO t SELECT {select_list} FROM generate_series(1, 70000) g")).await;
     rows(&client, "ANALYZE t").await;
     rows(&client, "UPDATE t SET n = 7, day = '2000-01-01', price = 0.5 WHERE id = 60000").await;
+
     for (condition, expected) in [
         ("n <= 8", "5|60010"),
         ("n IN (7, 2)", "2|60001"),
@@ -379,5 +425,6 @@ async fn statistics_skip_blocks_but_not_their_newer_rows() {
         let read = scan.rsplit_once("rows=").and_then(|(_, rest)| rest.split([' ', ')']).next()?.parse::<u32>().ok());
         assert!(read.is_some_and(|read| read < 20_000), "{plan}");
     }
+
     assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t").await, "70000|2450035000");
 }

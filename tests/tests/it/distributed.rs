@@ -78,15 +78,18 @@ async fn distributed_plans_give_the_executors_answers() {
     let (cluster, gateways) = start().await;
     let by_rows = cluster.nodes()[0].connect().await.unwrap();
     rows(&by_rows, "SET flaredb.columnar = off; SET TimeZone = 'Asia/Tokyo'").await;
+
     for ((query, word), gateway) in QUERIES.into_iter().zip(gateways.iter().cycle()) {
         assert_eq!(rows(gateway, query).await, rows(&by_rows, query).await, "{query}");
         // After a failure the plan would be the gateway's own, which has no stages.
         let plan = rows(gateway, &format!("EXPLAIN ANALYZE {query}")).await;
         assert!(plan.contains(word) && plan.contains("Bytes Sent") && !plan.contains("Row Plan"), "{query}\n{plan}");
     }
+
     for gateway in &gateways {
         assert_eq!(refusal(gateway, "SELECT sum(n + 1) FROM t").await, "22003");
         assert_eq!(refusal(gateway, "SELECT id FROM t WHERE 1 / kind > 7").await, "22012");
+
         rows(gateway, "BEGIN; DELETE FROM t WHERE id = 2; INSERT INTO t (id) VALUES (0), (-1), (9000)").await;
         assert_eq!(rows(gateway, SUM).await, "4002|8010997");
         // The row executor would hide a failure to read own writes or single keys.
@@ -94,11 +97,13 @@ async fn distributed_plans_give_the_executors_answers() {
             let plan = rows(gateway, &format!("EXPLAIN ANALYZE {query}")).await;
             assert!(plan.contains("RegionScan") && !plan.contains("Row Plan"), "{query}\n{plan}");
         }
+
         rows(gateway, "ROLLBACK; SET ROLE reader").await;
         assert_eq!(rows(gateway, SUM).await, "800|1598800");
         rows(gateway, "RESET ROLE").await;
         assert_eq!(rows(gateway, "SELECT count(*) FROM (SELECT DISTINCT n FROM t LIMIT 4294967296) n").await, "1010");
     }
+
     // More queries in a row than a worker admits at once.
     for _ in 0..40 {
         assert!(rows(&gateways[0], &format!("EXPLAIN ANALYZE {SUM}")).await.contains("Stage"));
@@ -122,6 +127,7 @@ async fn workers_read_the_transactions_snapshot_and_serializable_notices() {
 async fn a_worker_that_dies_in_mid_stream_leaves_no_partial_answer() {
     const ROWS: usize = 6000;
     let (mut cluster, gateways) = start().await;
+
     // The rows of each region exceed what the exchanges buffer.
     let table =
         "CREATE TABLE wide (id int PRIMARY KEY, body text) SPLIT AT VALUES (1000), (2000), (3000), (4000), (5000)";
@@ -131,8 +137,10 @@ async fn a_worker_that_dies_in_mid_stream_leaves_no_partial_answer() {
         &format!("INSERT INTO wide SELECT g, repeat(md5(g::text), 300) FROM generate_series(1, {ROWS}) g"),
     )
     .await;
+
     rows(&gateways[0], "BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR TABLE wide; FETCH 1 c").await;
     rows(&gateways[1], "DELETE FROM wide WHERE id % 1000 = 999").await;
+
     cluster.kill(2);
     match gateways[0].execute("MOVE ALL c", &[]).await {
         Ok(count) => assert_eq!(count as usize, ROWS - 1),
@@ -146,14 +154,17 @@ async fn a_query_outlasts_a_dead_worker_and_a_timeout_ends_it() {
     rows(&gateways[0], "SET statement_timeout = 500").await;
     let endless = "SELECT count(*) FROM t a JOIN t b USING (ok) JOIN t c USING (ok) WHERE a.id + b.id < c.id";
     assert_eq!(refusal(&gateways[0], endless).await, "57014");
+
     // These joins reject all pairs, and would keep all threads of the columnar engine for many minutes.
     for kind in ["INNER", "LEFT", "RIGHT"] {
         let many = "SELECT a.id * p.k AS x FROM t a, p WHERE k < 50";
         let rejecting = format!("SELECT count(x), count(id) FROM ({many}) l {kind} JOIN t ON md5((x + id)::text) = ''");
         assert_eq!(refusal(&gateways[0], &rejecting).await, "57014");
     }
+
     rows(&gateways[0], "SET statement_timeout = '30s'").await;
     assert_eq!(rows(&gateways[0], SUM).await, "4000|8002000");
+
     rows(&gateways[0], "RESET statement_timeout").await;
     cluster.kill(2);
     let answer = tokio::time::timeout(Duration::from_secs(60), rows(&gateways[0], SUM)).await;

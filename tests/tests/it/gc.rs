@@ -54,10 +54,12 @@ async fn old_versions_stay_for_their_readers_and_go() {
     reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await.expect("a transaction");
     assert_eq!(value(&reader, "SELECT sum(v) FROM t").await, ROWS.to_string());
     let then = value(&client, "SELECT now()").await;
+
     for _ in 0..4 {
         run("UPDATE t SET v = v + 1").await;
     }
     run(&format!("DELETE FROM t WHERE k > {}", ROWS / 2)).await;
+
     wait::until("there is a safe point", LIMIT, || async {
         ensure!(safe_point(&nodes[0]) > 0, "none yet");
         Ok(())
@@ -75,9 +77,11 @@ async fn old_versions_stay_for_their_readers_and_go() {
         Ok(())
     })
     .await;
+
     assert_eq!(sqlstate(&client, &past).await, "72000");
     assert_eq!(value(&client, "SELECT count(*) FROM t").await, (ROWS / 2).to_string());
     assert_eq!(value(&client, "SELECT sum(v) FROM t WHERE v = 5").await, (5 * ROWS / 2).to_string());
+
     let regions = nodes[0].ctl(&["region", "list"]).expect("regions");
     for region in regions.as_array().expect("a list") {
         let id = region["id"].to_string();

@@ -17,6 +17,7 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     let greedy = node.connect().await.unwrap();
     let modest = node.connect().await.unwrap();
     rows(&modest, "CREATE TABLE t (id int); BEGIN; INSERT INTO t VALUES (1)").await;
+
     for sql in [
         "SELECT cardinality(ARRAY(SELECT repeat('x', 100000) || n FROM generate_series(1, 10000) AS n))",
         "SELECT cardinality(array_agg(repeat('x', 100000) || n)) FROM generate_series(1, 10000) AS n",
@@ -31,6 +32,7 @@ async fn a_statement_that_wants_too_much_gets_53200() {
         let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
         assert!(peak <= 512, "{peak} MiB after {sql}");
     }
+
     rows(&modest, "COMMIT").await;
     assert_eq!(rows(&greedy, "SELECT length(repeat('x', 9000000)) FROM t").await, "9000000");
     assert_eq!(rows(&greedy, "SELECT generate_series(1, 20000000) LIMIT 1").await, "1");
@@ -68,11 +70,13 @@ async fn rows_beyond_the_memory_stream_or_spill() {
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
+
     rows(
         &client,
         "CREATE VIEW wide AS SELECT n, n || repeat('x', 4000) AS s FROM generate_series(1, 40000) n OFFSET 0",
     )
     .await;
+
     let recursion = "WITH RECURSIVE r (n, s) AS (SELECT 1, repeat('x', 100000) UNION ALL SELECT n + 1, s FROM r WHERE n < 6000) SELECT count(s) FROM r";
     for (sql, expected) in [
         (recursion, "6000"),
@@ -96,11 +100,12 @@ async fn operators_spill_on_a_node_that_is_full() {
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
-    let mut holders = Vec::new();
     let table =
         "CREATE TABLE w AS SELECT n, repeat(md5(n::text), 100) AS s FROM generate_series(1, 12000) n; ANALYZE w";
     rows(&client, table).await;
+
     // Settings cannot spill, and small transactions are never refused. The limit for statements is 7/8 of 512 MiB.
+    let mut holders = Vec::new();
     let mut fill = async || {
         while mib(node, "RssAnon:") < 470 {
             let holder = node.connect().await.unwrap();
@@ -110,6 +115,7 @@ async fn operators_spill_on_a_node_that_is_full() {
             holders.push(holder);
         }
     };
+
     for engine in ["off", "force"] {
         rows(&client, &format!("SET flaredb.columnar = {engine}")).await;
         for query in [
@@ -125,6 +131,7 @@ async fn operators_spill_on_a_node_that_is_full() {
             assert_eq!(rows(&client, &format!("SELECT count(s) FROM ({query}) q")).await, "12000", "{query}");
         }
     }
+
     fill().await;
     assert_eq!(refusal(&client, "SELECT cardinality(array_agg(s)) FROM w").await, "53200");
 }

@@ -40,11 +40,13 @@ async fn a_nodes_counters_move_with_what_it_does() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let before = scrape(node).await.expect("numbers");
+
     let client = node.connect().await.expect("the cluster is ready");
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)").await.expect("rows");
     let region = node.ctl(&["region", "list"]).expect("regions");
     let region = region.as_array().and_then(|all| all.last()).and_then(|r| r["id"].as_u64()).expect("a region");
     node.ctl(&["region", "split", &region.to_string(), "--key", "fffffff0"]).expect("a split");
+
     let after = wait::until("the counters have moved", LIMIT, || async {
         let after = scrape(node).await?;
         for name in [
@@ -66,6 +68,7 @@ async fn a_nodes_counters_move_with_what_it_does() {
         Ok(after)
     })
     .await;
+
     assert_eq!(after["flaredb_up"], 1.0);
     assert_eq!(sum(&after, "flaredb_store_regions{class=\"meta\""), 1.0);
     let stores = node.ctl(&["store", "list"]).expect("stores");

@@ -45,10 +45,12 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     assert_eq!(rows(&pooled, "SHOW log_min_duration_statement").await, "2s");
     pooled.execute("INSERT INTO t VALUES ($1, $2)", &[&1, &"it's\nbound"]).await.unwrap();
     logged(node, &["INSERT INTO t VALUES ($1, $2)", r"$1 = '1', $2 = 'it''s\nbound'"]).await;
+
     rows(&pooled, "SELECT 'unlogged read'").await;
     rows(&pooled, "SET log_min_duration_statement = 10").await;
     rows(&pooled, "SELECT pg_sleep(0.02)").await;
     logged(node, &["duration_ms=", "SELECT pg_sleep(0.02)"]).await;
+
     assert_eq!(refusal(&pooled, "SELECT 1 / 0").await, "22012");
     logged(node, &["statement failed", "22012"]).await;
     assert_eq!(rows(&pooled, "RESET log_min_duration_statement; SHOW log_min_duration_statement").await, "2s");
@@ -57,6 +59,7 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     rows(&admin, "ALTER ROLE ann SET log_statement = 'all'").await;
     let ann = connect(&node.connection().replace("user=postgres", "user=ann")).await.unwrap();
     logged(node, &["connection authorized", "user=\"ann\""]).await;
+
     for escape in [
         "SET log_statement = 'none'",
         "SET session_replication_role = replica",
@@ -65,6 +68,7 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     ] {
         assert_eq!(refusal(&ann, escape).await, "42501", "{escape}");
     }
+
     rows(&ann, "ALTER ROLE ann RESET ALL; SELECT 'audited read'").await;
     logged(node, &["SELECT 'audited read'"]).await;
     assert_eq!(rows(&admin, "SELECT rolconfig FROM pg_roles WHERE rolname = 'ann'").await, "{log_statement=all}");
@@ -80,10 +84,12 @@ async fn a_long_lock_wait_is_logged_with_its_holder_and_counted() {
     let node = &cluster.nodes()[0];
     let holder = node.connect().await.unwrap();
     let waiter = node.connect().await.unwrap();
+
     rows(&holder, "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)").await;
     rows(&waiter, "SET log_lock_waits = on; SET deadlock_timeout = '100ms'").await;
     let holder_pid = rows(&holder, "SELECT pg_backend_pid()").await;
     let waiter_pid = rows(&waiter, "SELECT pg_backend_pid()").await;
+
     for (lock, lock_type) in
         [("UPDATE t SET v = 1", "tuple"), ("LOCK t", "relation"), ("SELECT pg_advisory_xact_lock(1)", "advisory")]
     {
@@ -97,6 +103,7 @@ async fn a_long_lock_wait_is_logged_with_its_holder_and_counted() {
         let wait = format!("BEGIN; {lock}; COMMIT");
         tokio::join!(rows(&waiter, &wait), release);
     }
+
     logged(node, &["lock wait ended", &format!("pid={waiter_pid}")]).await;
     let samples = scrape(node).await.unwrap();
     for name in ["flaredb_lock_wait_seconds_total", "flaredb_disk_available_bytes", "flaredb_rocksdb_memtable_bytes"] {
@@ -134,6 +141,7 @@ async fn a_trace_leads_from_a_statement_to_the_log_write_on_another_node() {
     let service = TraceServiceServer::new(collector.clone());
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(tonic::transport::Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
+
     let cluster = Cluster::launch_with(2, &[&endpoint], false);
     for node in cluster.nodes() {
         node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
@@ -142,6 +150,7 @@ async fn a_trace_leads_from_a_statement_to_the_log_write_on_another_node() {
         rows(&client, "SET flaredb.trace_sample_rate = 1").await;
         rows(&client, "INSERT INTO t DEFAULT VALUES").await;
     }
+
     let expected = ["sql.statement", "kv.Prewrite", "kv.serve", "raft.propose", "raft.log_write"];
     wait::until("the whole trace has arrived", READY_LIMIT, || async {
         let spans = collector.0.lock();
@@ -150,6 +159,7 @@ async fn a_trace_leads_from_a_statement_to_the_log_write_on_another_node() {
         Ok(())
     })
     .await;
+
     let statements = collector.0.lock().iter().filter(|span| span.name == "sql.statement").count();
     assert!(statements <= 2, "only the statements after SET are traced");
 }
@@ -162,6 +172,7 @@ async fn a_debug_bundle_names_a_dead_node_and_holds_no_rows_or_secrets() {
     rows(&client, "CREATE TABLE t (k text PRIMARY KEY); INSERT INTO t VALUES ('private'), ('private too')").await;
     rows(&client, "ALTER TABLE t SPLIT AT VALUES ('private')").await;
     rows(&client, "ALTER ROLE postgres PASSWORD 'pencil'").await;
+
     cluster.kill(2);
     wait::until("PD counts the regions that lack a replica", READY_LIMIT, || async {
         let scrapes = [scrape(&cluster.nodes()[0]).await?, scrape(&cluster.nodes()[1]).await?];
@@ -176,6 +187,7 @@ async fn a_debug_bundle_names_a_dead_node_and_holds_no_rows_or_secrets() {
     let mut command = std::process::Command::new(binary());
     let printed = output(command.args(["debug", "bundle", "--endpoint", &endpoint, "--out"]).arg(&archive)).unwrap();
     assert!(printed.contains(&cluster.nodes()[2].address()), "{printed}");
+
     let mut archive = tar::Archive::new(zstd::Decoder::new(std::fs::File::open(archive).unwrap()).unwrap());
     let mut logs = 0;
     for entry in archive.entries().unwrap() {

@@ -22,6 +22,7 @@ async fn sessions(cluster: &Cluster) -> [Client; 3] {
 async fn statistics_add_up_over_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let [a, b, viewer] = sessions(&cluster).await;
+
     let setup = "CREATE EXTENSION pg_stat_statements; CREATE ROLE clerk; CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, m int)";
     rows(&a, setup).await;
     rows(&a, "INSERT INTO t VALUES (1, 1, 1)").await;
@@ -29,10 +30,12 @@ async fn statistics_add_up_over_nodes() {
     rows(&b, "INSERT INTO t VALUES (2, 0, 0), (3, 3, 3) ON CONFLICT (id) DO UPDATE SET m = 5").await;
     rows(&a, "DELETE FROM t WHERE n = 1").await;
     rows(&b, "SELECT sum(m) FROM t").await;
+
     let table =
         "SELECT n_tup_ins, n_tup_upd, n_tup_del, n_live_tup, seq_scan, last_analyze IS NULL FROM pg_stat_user_tables";
     assert_eq!(rows(&viewer, table).await, "3|1|1|2|1|t");
     assert_eq!(rows(&viewer, "SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 't_n_key'").await, "1");
+
     let inserts = "SELECT query, calls, rows, min_exec_time > 0 FROM pg_stat_statements WHERE calls = 2";
     assert_eq!(rows(&viewer, inserts).await, "INSERT INTO t VALUES ($1, $2, $3)|2|2|t");
     // Each commit takes a Raft round, wherever its leader is.
@@ -57,6 +60,7 @@ async fn statistics_add_up_over_nodes() {
 async fn counters_follow_the_events_of_other_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let [a, b, viewer] = sessions(&cluster).await;
+
     let table = "SELECT n_live_tup, n_mod_since_analyze FROM pg_stat_user_tables";
     rows(&a, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await;
     rows(&b, "TRUNCATE t").await;
@@ -72,6 +76,7 @@ async fn counters_follow_the_events_of_other_nodes() {
     let (first, second) = tokio::join!(a.batch_execute(lock), b.batch_execute(lock));
     assert_ne!(first.is_ok(), second.is_ok());
     assert!(refusal(&viewer, "DO 'BEGIN RAISE deadlock_detected; END'").await.contains("40P01"));
+
     let database = "SELECT deadlocks, sessions_killed, session_time > active_time, idle_in_transaction_time > 0 \
         FROM pg_stat_database WHERE datname = current_database()";
     rows(&viewer, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state LIKE '%aborted%'").await;
@@ -106,11 +111,13 @@ async fn an_exported_snapshot_is_imported_on_another_node() {
 async fn a_change_of_type_copies_beside_a_writer_and_keeps_its_rows() {
     let cluster = Cluster::start_ready(3).await;
     let [changer, writer, viewer] = sessions(&cluster).await;
+
     rows(
         &writer,
         "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE); INSERT INTO t SELECT i, i FROM generate_series(1, 100) i",
     )
     .await;
+
     rows(&writer, "BEGIN; UPDATE t SET n = -1 WHERE id = 1; UPDATE t SET n = 1 WHERE id = 2").await;
     tokio::join!(rows(&changer, "ALTER TABLE t ALTER id TYPE bigint"), async {
         // ALTER must copy the rows before it takes its table lock. Otherwise the writer's open transaction would block
@@ -123,6 +130,7 @@ async fn a_change_of_type_copies_beside_a_writer_and_keeps_its_rows() {
         .await;
         rows(&writer, "DELETE FROM t WHERE id = 3; INSERT INTO t VALUES (101, 3); COMMIT").await;
     });
+
     assert_eq!(
         rows(&viewer, "SELECT count(*), sum(id), sum(n), pg_typeof(min(id)) FROM t").await,
         "100|5148|5047|bigint"

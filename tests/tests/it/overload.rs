@@ -15,11 +15,13 @@ async fn large_statements_wait_for_memory_in_turns_and_none_fails() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
+
     let large = async {
         let sql = "SELECT length(string_agg(repeat('x', 200000 + n * 0), pg_sleep(0.002)::text)) FROM generate_series(1, 200) n";
         let run = |_| async { rows(&node.connect().await.unwrap(), sql).await };
         join_all((0..LARGE_STATEMENTS).map(run)).await
     };
+
     let observer = node.connect().await.unwrap();
     let seen = wait::until("a statement waits for memory", READY_LIMIT, || async {
         let waits =
@@ -53,8 +55,10 @@ async fn background_work_of_another_node_shows_in_the_view_of_jobs() {
     cluster.wait_ready().await;
     let writer = cluster.nodes()[0].connect().await.unwrap();
     let observer = cluster.nodes()[1].connect().await.unwrap();
+
     rows(&writer, "CREATE TABLE gone (id int); DROP TABLE gone; CREATE TABLE t (id int PRIMARY KEY, v int)").await;
     rows(&writer, "INSERT INTO t VALUES (0, 0); INSERT INTO t SELECT n, n FROM generate_series(1, 12000) n").await;
+
     let jobs =
         "SELECT string_agg(DISTINCT concat_ws(' ', kind, table_name, CASE kind WHEN 'statistics' THEN done END), ', ')
         FROM flaredb.jobs WHERE state = 'succeeded' AND finished >= started AND batches > 0";

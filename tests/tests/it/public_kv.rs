@@ -69,29 +69,30 @@ struct IncrementCounts {
 
 /// Increments the counter by compare-and-swap until `times` increments have succeeded.
 async fn increment(mut client: Client, times: usize) -> Result<IncrementCounts> {
-    let mut counted = IncrementCounts::default();
-    let mut there: Option<Bytes> = None;
-    while counted.made < times as u64 {
-        let count: u64 = there.as_ref().map_or(Ok(0), |v| std::str::from_utf8(v)?.parse().context("a number"))?;
+    let mut counts = IncrementCounts::default();
+    let mut current: Option<Bytes> = None;
+    while counts.made < times as u64 {
+        let count: u64 = current.as_ref().map_or(Ok(0), |v| std::str::from_utf8(v)?.parse().context("a number"))?;
         let request = CompareAndSwapRequest {
             namespace: "things".into(),
             key: owned("counter"),
-            expected: there.clone(),
+            expected: current.clone(),
             value: Some(owned(&(count + 1).to_string())),
         };
+
         match client.compare_and_swap(request).await.map(tonic::Response::into_inner) {
             Ok(done) if done.swapped => {
-                counted.made += 1;
-                there = Some(owned(&(count + 1).to_string()));
+                counts.made += 1;
+                current = Some(owned(&(count + 1).to_string()));
             }
-            Ok(done) => there = done.current,
-            Err(status) if status.code() == Code::Unknown => counted.unknown += 1,
+            Ok(done) => current = done.current,
+            Err(status) if status.code() == Code::Unknown => counts.unknown += 1,
             // These errors guarantee that nothing was written, so just retry.
             Err(status) if matches!(status.code(), Code::Aborted | Code::Unavailable) => {}
             Err(status) => return Err(status.into()),
         }
     }
-    Ok(counted)
+    Ok(counts)
 }
 
 /// All clients increment at the same time.
@@ -133,6 +134,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     create(&mut first, "things", NamespaceMode::Strong).await;
     create(&mut first, "things", NamespaceMode::Strong).await;
     fill(&mut first).await;
+
     let second = connect(&cluster.nodes()[1]).await.expect("it listens");
     let clients = [first.clone(), second.clone(), first.clone(), second.clone()];
     let mut total = IncrementCounts::default();
@@ -140,6 +142,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     // The first page is read before the split, the others after it.
     let mut seen = BTreeSet::new();
     let mut list = first.list(page(Bytes::new())).await.expect("a page").into_inner();
+
     let id = wait::until("sizes are reported", CHANGE_LIMIT, || async {
         let list = node.ctl(&["region", "list", "--size", "--limit", "1"])?;
         let largest = list.as_array().and_then(|l| l.first()).context("a region")?;
@@ -149,6 +152,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     .await;
     let split = async { node.ctl(&["region", "split", &id, "--at-half"]).expect("splits") };
     futures::future::join(split, all_increment(&clients, &mut total)).await;
+
     loop {
         seen.extend(list.pairs.into_iter().map(|p| p.key));
         if list.token.is_empty() {
@@ -162,6 +166,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     let victim = store_of(node, &cluster.nodes()[2]).expect("it is there").to_string();
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     node.ctl(&["region", "transfer-leader", &id, &victim]).expect("moves");
+
     let increments = tokio::spawn(async move {
         all_increment(&clients, &mut total).await;
         all_increment(&clients, &mut total).await;
@@ -169,6 +174,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     });
     cluster.kill(2);
     let total = increments.await.expect("no panic");
+
     let mut second = second;
     let count = read(&mut second, "things", "counter").await.expect("reads").expect("a value");
     let count: u64 = count.parse().expect("a number");
@@ -183,10 +189,11 @@ async fn eventual_writes_need_no_other_node_and_arrive() {
     create(&mut client, "events", NamespaceMode::Eventual).await;
     write(&mut client, "events", &[("a", Some("1")), ("b", Some("1"))]).await.expect("is accepted");
     assert_eq!(read(&mut client, "events", "a").await.expect("reads"), Some("1".into()), "one's own write");
+
     for node in cluster.nodes() {
         wait::until("it arrives everywhere", CHANGE_LIMIT, || async {
-            let found = read(&mut connect(node).await?, "events", "a").await?;
-            ensure!(found.as_deref() == Some("1"), "{found:?}");
+            let values = read(&mut connect(node).await?, "events", "a").await?;
+            ensure!(values.as_deref() == Some("1"), "{values:?}");
             Ok(())
         })
         .await;
@@ -196,18 +203,21 @@ async fn eventual_writes_need_no_other_node_and_arrive() {
     write(&mut client, "events", &[("a", Some("2")), ("b", None)]).await.expect("is accepted alone");
     assert_eq!(read(&mut client, "events", "a").await.expect("reads"), Some("2".into()));
     assert_eq!(read(&mut client, "events", "b").await.expect("reads"), None);
+
     // Accepted writes survive a kill of the process.
     cluster.kill(0);
     (0..3).for_each(|n| cluster.start(n));
+
     for node in cluster.nodes() {
         wait::until("it arrives after all", CHANGE_LIMIT, || async {
             let mut client = connect(node).await?;
-            let found = (read(&mut client, "events", "a").await?, read(&mut client, "events", "b").await?);
-            ensure!(found == (Some("2".into()), None), "{found:?}");
+            let values = (read(&mut client, "events", "a").await?, read(&mut client, "events", "b").await?);
+            ensure!(values == (Some("2".into()), None), "{values:?}");
             Ok(())
         })
         .await;
     }
+
     let mut client = connect(&cluster.nodes()[1]).await.expect("it listens");
     let list = ListRequest { namespace: "events".into(), ..ListRequest::default() };
     let rows = client.list(list).await.expect("a page").into_inner().pairs;
@@ -230,10 +240,12 @@ async fn bad_requests_have_their_codes_and_reflection_knows_the_service() {
     assert_eq!(code(write(&mut client, "events", &[("a", None), ("a", None)]).await), Code::InvalidArgument);
     let big = "x".repeat((1 << 20) + 1);
     assert_eq!(code(write(&mut client, "things", &[("a", Some(&big))]).await), Code::InvalidArgument);
+
     let other = Some(Namespace { name: "things".into(), mode: NamespaceMode::Eventual as i32 });
     let other = client.create_namespace(CreateNamespaceRequest { namespace: other }).await;
     assert_eq!(code(other.map(drop)), Code::AlreadyExists);
     assert_eq!(code(client.create_namespace(CreateNamespaceRequest::default()).await.map(drop)), Code::InvalidArgument);
+
     let swap = CompareAndSwapRequest { namespace: "events".into(), key: owned("a"), ..Default::default() };
     assert_eq!(code(client.compare_and_swap(swap).await.map(drop)), Code::FailedPrecondition);
     let list = ListRequest { namespace: "things".into(), token: owned("junk"), ..ListRequest::default() };
@@ -245,6 +257,7 @@ async fn bad_requests_have_their_codes_and_reflection_knows_the_service() {
         message_request: Some(MessageRequest::ListServices(String::new())),
         ..ServerReflectionRequest::default()
     };
+
     let answers = reflection.server_reflection_info(futures::stream::iter([question])).await.expect("it answers");
     let answer = answers.into_inner().next().await.expect("an answer").expect("a good one").message_response;
     let Some(MessageResponse::ListServicesResponse(listed)) = answer else { panic!("{answer:?}") };

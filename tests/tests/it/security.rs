@@ -60,6 +60,7 @@ async fn a_new_cluster_admits_no_client_before_the_first_password() {
 
     refused(psql(&cluster, "user=postgres", "SELECT 1"), "no role has a password yet");
     refused(node.set_password("nobody", "pencil"), "does not exist");
+
     node.set_password("postgres", "pencil").unwrap();
     psql(
         &cluster,
@@ -67,6 +68,7 @@ async fn a_new_cluster_admits_no_client_before_the_first_password() {
         "CREATE ROLE old LOGIN PASSWORD 'x' VALID UNTIL '2001-01-01'",
     )
     .unwrap();
+
     refused(psql(&cluster, "user=postgres password=pen", "SELECT 1"), "password authentication failed");
     refused(psql(&cluster, "user=old password=x", "SELECT 1"), "password authentication failed");
     refused(psql(&cluster, &format!("{POSTGRES} sslmode=disable"), "SELECT 1"), "without TLS");
@@ -78,6 +80,7 @@ fn login_rules_choose_the_method() {
     let cluster = with_password(1);
     let certs = cluster.certs();
     cert(certs, &["create-client", "ann"]).unwrap();
+
     let with_certificate =
         |user: &str| format!("user={user} sslcert={certs}/client.ann.crt sslkey={certs}/client.ann.key");
     let rules = "host all eve all reject\nhostssl all +staff 127.0.0.0/8 cert\nhost all postgres all scram-sha-256";
@@ -85,13 +88,16 @@ fn login_rules_choose_the_method() {
         "CREATE ROLE staff; CREATE USER ann IN ROLE staff; CREATE USER bob IN ROLE staff; ALTER SYSTEM SET hba = '{rules}'"
     );
     psql(&cluster, POSTGRES, &setup).unwrap();
+
     let row = psql(&cluster, POSTGRES, "SELECT * FROM pg_hba_file_rules WHERE line_number = 2").unwrap();
     assert_eq!(row, "2||2|hostssl|{all}|{+staff}|127.0.0.0|255.0.0.0|cert|{clientcert=verify-full}|");
+
     assert_eq!(psql(&cluster, &with_certificate("ann"), "SELECT current_user").unwrap(), "ann");
     refused(psql(&cluster, &with_certificate("bob"), "SELECT 1"), "certificate authentication failed");
     refused(psql(&cluster, "user=ann", "SELECT 1"), "requires a valid client certificate");
     refused(psql(&cluster, "user=eve", "SELECT 1"), "rejects connection");
     refused(psql(&cluster, "user=carl", "SELECT 1"), "no pg_hba.conf entry");
+
     for sql in ["ALTER SYSTEM RESET hba", "TABLE pg_hba_file_rules", "TABLE flaredb.stores"] {
         refused(psql(&cluster, &with_certificate("ann"), sql), "42501");
     }
@@ -142,6 +148,7 @@ async fn served(address: &str, files: Option<TlsFiles>) -> String {
         ),
         ("frames", channels.connect_for_frames(address).await.is_ok()),
     ];
+
     Vec::from_iter(answers.iter().filter(|(_, answered)| *answered).map(|(name, _)| *name)).join(" ")
 }
 
@@ -151,6 +158,7 @@ async fn each_grpc_service_demands_its_certificate_role() {
     let node = &cluster.nodes()[0];
     let certs = cluster.certs();
     cert(certs, &["create-client", "node"]).unwrap();
+
     let files = |dir: &str, name| TlsFiles::in_dir(dir.as_ref(), name);
     for (name, services) in [
         ("client.node", "public"),
@@ -160,12 +168,14 @@ async fn each_grpc_service_demands_its_certificate_role() {
         assert_eq!(served(&node.address(), Some(files(certs, name))).await, services, "{name}");
     }
     assert_eq!(served(&node.address(), None).await, "", "plain text");
+
     let other = format!("{certs}/other");
     cert(&other, &["create-ca"]).and_then(|_| cert(&other, &["create-node", "127.0.0.1"])).unwrap();
     let stranger = TlsFiles { ca: files(certs, "node").ca, ..files(&other, "node") };
     assert_eq!(served(&node.address(), Some(stranger)).await, "", "a node of another CA");
 
     refused(node.ctl(&["--cert-name", "node", "cluster", "wait-ready"]), "42501");
+
     let ctl = |endpoint: String| {
         output(Command::new(binary()).args(["ctl", "--endpoint", &endpoint, "cluster", "wait-ready"]))
     };
@@ -200,6 +210,7 @@ fn http_pages_need_an_admin_or_pg_monitor() {
     let certs = cluster.certs();
     cert(certs, &["create-client", "ann"]).unwrap();
     psql(&cluster, POSTGRES, "CREATE USER ann").unwrap();
+
     let ca = format!("{certs}/ca.crt");
     let get = |name: &str, path| {
         node.get(
@@ -215,14 +226,17 @@ fn http_pages_need_an_admin_or_pg_monitor() {
             ],
         )
     };
+
     refused(node.get("http", "/metrics", &[]), "42501");
     refused(node.get("https", "/metrics", &["--cacert", &ca]), "42501");
     refused(get("ann", "/metrics"), "42501");
     get("admin", "/metrics").unwrap();
+
     // The console's login form needs HTTPS but no certificate.
     refused(node.get("http", "/", &[]), "42501");
     node.get("https", "/", &["--cacert", &ca]).unwrap();
     refused(node.get("https", "/api/cluster", &["--cacert", &ca, "-H", "X-FlareDB-Token: none"]), "log in first");
+
     psql(&cluster, POSTGRES, "GRANT pg_monitor TO ann").unwrap();
     get("ann", "/metrics").unwrap();
     node.get("https", "/healthz", &["--cacert", &ca]).unwrap();
@@ -277,11 +291,13 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
     let cluster = with_password(1);
     let node = &cluster.nodes()[0];
     let session = direct_session(&cluster).await;
+
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     // To stay below this test's own open-file limit, drop its oldest sockets. The node has closed those connections
     // long before.
     let connection_limit = files.maximum.map_or(usize::MAX, |most| most as usize - 100);
+
     for (address, count) in
         [(format!("127.0.0.1:{}", node.sql_port()), 10_000), (node.address(), 2_000), (node.http_address(), 1_000)]
     {
@@ -293,6 +309,7 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
                 assert_eq!(rows(&session, "SELECT 1").await, "1");
             }
         }
+
         psql(&cluster, POSTGRES, "SELECT 1").unwrap();
         node.ctl(&["cluster", "status"]).unwrap();
         node.get("http", "/healthz", &[]).unwrap();
@@ -309,6 +326,7 @@ async fn a_client_certificate_needs_grants_on_kv_namespaces() {
     cert(certs, &["create-client", "ann"]).unwrap();
     let tls = Tls::open(TlsFiles::in_dir(std::path::Path::new(certs), "client.ann")).unwrap();
     let ann = stubs::public_kv_client::PublicKvClient::new(Channels::new(Some(tls)).open(&address, None).unwrap());
+
     let allowed = async |name: &str| {
         let mut ann = ann.clone();
         let namespace = name.to_owned();
@@ -317,6 +335,7 @@ async fn a_client_certificate_needs_grants_on_kv_namespaces() {
         let keys = vec![bytes::Bytes::from_static(b"k")];
         let changes = vec![wire::KeyChange { key: key.clone(), value: None }];
         let swap = wire::CompareAndSwapRequest { namespace: namespace.clone(), key, expected: None, value: None };
+
         let answers = [
             ("create", ann.create_namespace(wire::CreateNamespaceRequest { namespace: Some(described) }).await.err()),
             ("write", ann.write(wire::WriteRequest { namespace: namespace.clone(), changes }).await.err()),
@@ -328,15 +347,18 @@ async fn a_client_certificate_needs_grants_on_kv_namespaces() {
         Vec::from_iter(answers.iter().filter(|(_, error)| error.is_none()).map(|(call, _)| *call)).join(" ")
     };
     let run = |sql: &str| psql(&cluster, POSTGRES, sql).unwrap();
+
     assert_eq!(allowed("carts").await, "");
     run("CREATE ROLE staff; CREATE USER ann IN ROLE staff PASSWORD 'x'; GRANT UPDATE ON NAMESPACE carts TO staff");
     assert_eq!((allowed("carts").await, allowed("other").await), ("create write".to_owned(), String::new()));
     refused(psql(&cluster, "user=ann password=x", "GRANT SELECT ON NAMESPACE carts TO ann"), "42501");
+
     run("GRANT ALL PRIVILEGES ON NAMESPACE carts TO PUBLIC");
     assert_eq!(allowed("carts").await, "create write read list swap");
     run("REVOKE UPDATE ON NAMESPACE carts FROM PUBLIC, staff");
     assert_eq!(allowed("carts").await, "read list");
     assert_eq!(run("TABLE flaredb.namespace_grants"), "carts|PUBLIC|t|f");
+
     run("DROP ROLE ann");
     assert_eq!(allowed("carts").await, "");
     let listed = ann.clone().list_namespaces(wire::ListNamespacesRequest {}).await.unwrap();

@@ -36,6 +36,7 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
     let holder = named(&cluster, 0, "holder").await;
     let waiter = named(&cluster, 1, "waiter").await;
     let viewer = named(&cluster, 2, "viewer").await;
+
     holder.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
     holder.batch_execute("BEGIN; UPDATE t SET n = 1 WHERE id = 1").await.unwrap();
     let waiter_pid: i32 = waiter.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
@@ -47,10 +48,12 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
         let who = viewer.query_one(who, &[]).await.unwrap();
         let holder: i32 = holder.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
         assert_eq!((who.get::<_, i32>(0), who.get::<_, i32>(1)), (pid, holder));
+
         let idle = "SELECT state, isolation, locks_held FROM flaredb.transactions WHERE application_name = 'holder'";
         let idle = viewer.query_one(idle, &[]).await.unwrap();
         let seen: (String, String, i64) = (idle.get(0), idle.get(1), idle.get(2));
         assert_eq!(seen, ("idle in transaction".into(), "read committed".into(), 1));
+
         let cancelled: bool = viewer.query_one("SELECT pg_cancel_backend($1)", &[&pid]).await.unwrap().get(0);
         assert!(cancelled);
         pid
@@ -60,15 +63,18 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
 
     let nobody: bool = viewer.query_one("SELECT pg_terminate_backend(2147483647)", &[]).await.unwrap().get(0);
     assert!(!nobody);
+
     let (update, ()) = tokio::join!(waiter.batch_execute("UPDATE t SET n = 2 WHERE id = 1"), async {
         let pid = waiting(&viewer, "waiter").await;
         viewer.query_one("SELECT pg_terminate_backend($1)", &[&pid]).await.unwrap();
     });
     assert_eq!(update.unwrap_err().code(), Some(&SqlState::ADMIN_SHUTDOWN));
+
     // An idle session can be terminated too, which releases its locks.
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'holder'";
     viewer.query_one(end, &[]).await.unwrap();
     viewer.batch_execute("UPDATE t SET n = 3 WHERE id = 1").await.unwrap();
+
     wait::until("the sessions are gone", LIMIT, || async {
         let left = "SELECT count(*) FROM pg_stat_activity WHERE application_name IN ('holder', 'waiter')";
         let left: i64 = viewer.query_one(left, &[]).await?.get(0);
@@ -106,6 +112,7 @@ async fn a_cancel_request_may_come_in_at_another_node() {
     let cluster = Cluster::start_ready(3).await;
     let ports: Vec<u16> = cluster.nodes().iter().map(|node| node.sql_port()).collect();
     let viewer = cluster.nodes()[2].connect().await.unwrap();
+
     let (mut socket, key) = greeted(ports[0]).unwrap();
     let sleep = b"SELECT pg_sleep(3600)\0";
     socket.write_all(b"Q").unwrap();
@@ -116,6 +123,7 @@ async fn a_cancel_request_may_come_in_at_another_node() {
         Ok(viewer.query_one(runs, &[]).await?)
     })
     .await;
+
     let cancel = |key: &[u8]| {
         let mut socket = TcpStream::connect(("127.0.0.1", ports[1])).unwrap();
         socket.write_all(&[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e]).unwrap();
@@ -124,11 +132,13 @@ async fn a_cancel_request_may_come_in_at_another_node() {
         // The node closes the connection once it has forwarded the cancel request.
         socket.read_to_end(&mut rest).unwrap();
     };
+
     let mut wrong = key;
     wrong[7] ^= 1;
     cancel(&wrong);
     let active = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%3600%' AND state = 'active' AND pid <> pg_backend_pid()";
     assert_eq!(viewer.query_one(active, &[]).await.unwrap().get::<_, i64>(0), 1, "a wrong secret does nothing");
+
     cancel(&key);
     let error = loop {
         if let (b'E', body) = message(&mut socket).unwrap() {
@@ -182,11 +192,13 @@ async fn advisory_locks_hold_between_nodes() {
     assert!(!says(&b, "SELECT pg_try_advisory_lock_shared(7)").await);
     assert!(says(&b, "SELECT pg_try_advisory_lock(0, 7)").await);
     assert!(says(&a, "SELECT pg_advisory_unlock(7)").await);
+
     let (waited, ()) = tokio::join!(b.batch_execute("SELECT pg_advisory_lock(7)"), async {
         wanted(&c, 7).await;
         assert!(says(&a, "SELECT pg_advisory_unlock(7)").await);
     });
     waited.unwrap();
+
     assert!(!says(&a, "SELECT pg_advisory_unlock(7)").await, "it is b's");
     b.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
     assert!(says(&a, "SELECT pg_try_advisory_lock(7) AND pg_try_advisory_lock(0, 7)").await);
@@ -199,10 +211,12 @@ async fn advisory_locks_hold_between_nodes() {
     );
     let patience = a.batch_execute("SET lock_timeout = '50ms'; SELECT pg_advisory_lock(8)").await;
     assert_eq!(patience.unwrap_err().code(), Some(&SqlState::LOCK_NOT_AVAILABLE));
+
     a.batch_execute("SET lock_timeout = 0; SET statement_timeout = '50ms'").await.unwrap();
     let patience = a.batch_execute("SELECT pg_advisory_lock(8)").await;
     assert_eq!(patience.unwrap_err().code(), Some(&SqlState::QUERY_CANCELED));
     a.batch_execute("RESET statement_timeout").await.unwrap();
+
     b.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
     c.batch_execute("DISCARD ALL").await.unwrap();
     assert!(says(&b, "SELECT pg_try_advisory_lock(8)").await);
@@ -215,6 +229,7 @@ async fn advisory_locks_hold_between_nodes() {
         let _ = a.batch_execute("ROLLBACK").await;
         assert!(says(&b, "SELECT pg_try_advisory_xact_lock(9)").await, "after {end}");
     }
+
     a.batch_execute("BEGIN; SAVEPOINT s; SELECT pg_advisory_xact_lock(9); ROLLBACK TO s; SELECT 1").await.unwrap();
     wait::until("the savepoint's lock is free", LIMIT, || async {
         ensure!(says(&b, "SELECT pg_try_advisory_xact_lock(9)").await, "not yet");
@@ -225,6 +240,7 @@ async fn advisory_locks_hold_between_nodes() {
     // A deadlock between two sessions.
     a.batch_execute("COMMIT; SELECT pg_advisory_unlock_all(); SELECT pg_advisory_lock(1)").await.unwrap();
     b.batch_execute("SELECT pg_advisory_lock(2)").await.unwrap();
+
     let ask = async |client: &Client, lock: &str| {
         let outcome = client.batch_execute(lock).await;
         // Even if the statement failed, the session still holds its earlier locks.
@@ -242,6 +258,7 @@ async fn advisory_locks_hold_between_nodes() {
 async fn crosswise(a: &Client, b: &Client, viewer: &Client, [first, second]: [&str; 2]) -> Duration {
     a.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
     b.batch_execute(&format!("BEGIN; {second}")).await.unwrap();
+
     let error_of = async |client: &Client, statement: &str| {
         let result = client.batch_execute(statement).await;
         let at = Instant::now();
@@ -252,6 +269,7 @@ async fn crosswise(a: &Client, b: &Client, viewer: &Client, [first, second]: [&s
         waiting(viewer, "a").await;
         (Instant::now(), error_of(b, first).await)
     });
+
     let failed: Vec<_> = [earlier, later].into_iter().filter_map(|(result, at)| Some((result.err()?, at))).collect();
     let [(error, at)] = &failed[..] else { panic!("{first}, {second}: {failed:?}") };
     assert_eq!(error.code(), Some(&SqlState::T_R_DEADLOCK_DETECTED), "{first}, {second}: {error:?}");
@@ -268,10 +286,12 @@ async fn deadlocks_over_locks_of_any_kinds_are_found_soon() {
     let a = named(&cluster, 0, "a").await;
     let b = named(&cluster, 1, "b").await;
     let viewer = named(&cluster, 2, "viewer").await;
+
     a.batch_execute("CREATE TABLE t (k int PRIMARY KEY, v int); CREATE TABLE u (k int); CREATE TABLE w (k int)")
         .await
         .unwrap();
     a.batch_execute("INSERT INTO t VALUES (1, 0), (2, 0)").await.unwrap();
+
     let pairs = [
         [ROW, "UPDATE t SET v = 1 WHERE k = 2"],
         [ADVISORY, ROW],
@@ -298,6 +318,7 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
     let mut cluster = Cluster::start_ready(3).await;
     let holder = named(&cluster, 0, "holder").await;
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
+
     // Kill each of the other two nodes in turn. One of them may hold the lock's wait queue in memory, but the advisory
     // lock must survive either way.
     for node in [1, 2] {
@@ -313,6 +334,7 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
         cluster.start(node);
         cluster.wait_ready().await;
     }
+
     cluster.kill(0);
     let heir = &cluster.nodes()[1];
     wait::until("the lock of a dead node is free", LIMIT, || async {
@@ -366,6 +388,7 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
             assert_eq!(next(notifications).await, say(text));
         }
     }
+
     // Notifications from several sessions reach all listeners in the same order.
     let senders = [&sender, &near, &far];
     let send = async |at: usize| {
@@ -374,6 +397,7 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
         }
     };
     tokio::join!(send(0), send(1), send(2));
+
     let mut near_saw = Vec::new();
     let mut far_saw = Vec::new();
     for _ in 0..60 {
@@ -393,6 +417,7 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
 
     let long = sender.batch_execute(&format!("NOTIFY jobs, '{}'", "x".repeat(8000))).await;
     assert_eq!(long.unwrap_err().code(), Some(&SqlState::INVALID_PARAMETER_VALUE));
+
     near.batch_execute("UNLISTEN *").await.unwrap();
     sender.batch_execute("NOTIFY jobs, 'last'").await.unwrap();
     assert_eq!(next(&mut far_told).await, say("last"));

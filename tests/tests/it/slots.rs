@@ -33,15 +33,18 @@ async fn a_slot_keeps_old_versions_through_a_restart_until_it_advances() {
     let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)").await;
     rows(&client, "BEGIN; SELECT pg_create_logical_replication_slot('kept', 'pgoutput')").await;
     assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.locks").await, "0", "a lost lock would fail the commit");
     rows(&client, "COMMIT").await;
     let then = rows(&client, "SELECT clock_timestamp() FROM pg_sleep(0.05)").await;
     let past = format!("SELECT v FROM t AS OF SYSTEM TIME '{then}'");
+
     cluster.kill(0);
     cluster.start(0);
     cluster.wait_ready().await;
+
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     rows(&client, "UPDATE t SET v = 2").await;
@@ -51,6 +54,7 @@ async fn a_slot_keeps_old_versions_through_a_restart_until_it_advances() {
     })
     .await;
     assert_eq!(rows(&client, &past).await, "1");
+
     wait::until("the safe point follows the slot", LIMIT, || async {
         rows(&client, "SELECT pg_replication_slot_advance('kept', pg_current_wal_lsn())").await;
         ensure!(client.batch_execute(&past).await.is_err(), "the old version is still readable");
@@ -63,11 +67,13 @@ async fn a_slot_keeps_old_versions_through_a_restart_until_it_advances() {
 async fn slots_outlive_their_node_unless_they_are_temporary_or_lag_too_far() {
     let mut cluster = Cluster::start_ready(3).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
+
     rows(&client, "CREATE DATABASE shop").await;
     let other = connect(&cluster.nodes()[2].connection().replace("dbname=postgres", "dbname=shop")).await.unwrap();
     rows(&other, "SELECT pg_create_logical_replication_slot('brief', 'pgoutput', true)").await;
     rows(&other, "SELECT pg_create_logical_replication_slot('of_shop', 'pgoutput')").await;
     rows(&client, "SELECT pg_create_logical_replication_slot('slow', 'pgoutput')").await;
+
     assert_eq!(refusal(&client, "SELECT pg_drop_replication_slot('brief')").await, "55006");
     assert_eq!(refusal(&client, "DROP DATABASE shop WITH (FORCE)").await, "55006");
     assert_eq!(refusal(&client, "SELECT pg_replication_slot_advance('of_shop', 'FFFFFFFF/0')").await, "55000");
@@ -81,6 +87,7 @@ async fn slots_outlive_their_node_unless_they_are_temporary_or_lag_too_far() {
     await_slots(&client, "slow lost").await;
     assert_eq!(refusal(&client, "SELECT pg_replication_slot_advance('slow', 'FFFFFFFF/0')").await, "55000");
     rows(&client, "ALTER SYSTEM RESET flaredb.max_slot_keep_time").await;
+
     wait::until("PD reports the lost slot", LIMIT, || async {
         let mut lost = 0.0;
         for node in &cluster.nodes()[..2] {
@@ -90,5 +97,6 @@ async fn slots_outlive_their_node_unless_they_are_temporary_or_lag_too_far() {
         Ok(())
     })
     .await;
+
     rows(&client, "SELECT pg_drop_replication_slot('slow')").await;
 }

@@ -41,11 +41,13 @@ async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     let pd = pd_leader(cluster)?;
     let leader = (pd + 1) % 3;
     let reader = (pd + 2) % 3;
+
     let node = &cluster.nodes()[reader];
     let stores = node.ctl(&["store", "list"])?;
     let stores = stores.as_array().context("stores")?;
     let address = cluster.nodes()[leader].address();
     let store = stores.iter().find(|store| store["address"] == *address).context("its store")?["id"].clone();
+
     let regions = node.ctl(&["region", "list"])?;
     for region in regions.as_array().context("regions")? {
         let id = region["id"].to_string();
@@ -62,13 +64,16 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     cluster.nodes()[0].ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     let writer = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     writer.batch_execute("CREATE TABLE past (id int PRIMARY KEY); INSERT INTO past VALUES (1)").await.expect("a row");
+
     let (leader, reader) =
         wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
     let node = &cluster.nodes()[reader];
     let client = node.connect().await.expect("it serves");
+
     let moment: String = client.query_one("SELECT clock_timestamp()::text", &[]).await.expect("a time").get(0);
     client.batch_execute("INSERT INTO past VALUES (2)").await.expect("a row");
     let then = format!("SELECT count(*) FROM past AS OF SYSTEM TIME '{moment}'");
+
     wait::until("its own replicas answer alone", LIMIT, || async {
         let before = past_reads(node).await?;
         ensure!(count(&client, &then).await? == 1, "the row came later");
@@ -77,6 +82,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
         Ok(())
     })
     .await;
+
     client.batch_execute("SET flaredb.read_from = 'nearest'").await.expect("a setting");
     let now = "SELECT count(*) FROM past";
     wait::until("what is some seconds old is seen nearby", LIMIT, || async {
@@ -93,6 +99,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     cluster.kill(leader);
     let node = &cluster.nodes()[reader];
     let before = past_reads(node).await.expect("numbers");
+
     let watch = Stopwatch::start();
     assert_eq!(count(&client, now).await.expect("an answer"), 2);
     assert_eq!(count(&client, &then).await.expect("an answer"), 1);
@@ -101,6 +108,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     println!("two answers {took:?} after the kill; served, left to leaders: {before:?}, {after:?}");
     assert!(took < ANSWER_LIMIT, "{took:?}");
     assert!(after.0 > before.0 && after.1 == before.1, "served, left to leaders: {before:?}, {after:?}");
+
     // Current data can be read again once a new leader is elected.
     client.batch_execute("SET flaredb.read_from = 'leader'").await.expect("a setting");
     wait::until("the present is read again", LIMIT, || async {
@@ -116,15 +124,18 @@ async fn a_loop_reads_current_rows_from_its_own_replicas() {
     for scheduler in ["balance-leader", "colocate-leader"] {
         cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
     }
+
     let writer = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     let setup = "CREATE TABLE item (id int PRIMARY KEY, n int); INSERT INTO item SELECT generate_series(1, 100), 0;
         CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql STABLE AS $$ DECLARE s bigint := 0; BEGIN
         FOR k IN 1..100 LOOP s := s + (SELECT n FROM item WHERE id = k); END LOOP; RETURN s; END $$";
     writer.batch_execute(setup).await.expect("the objects are new");
+
     let (_, reader) =
         wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
     let node = &cluster.nodes()[reader];
     let client = node.connect().await.expect("it serves");
+
     wait::until("its own replicas answer most reads", LIMIT, || async {
         let (before, _) = past_reads(node).await?;
         for _ in 0..5 {
@@ -145,14 +156,17 @@ async fn joins_and_index_scans_read_the_last_commit_from_their_own_replicas() {
     for scheduler in ["balance-leader", "colocate-leader"] {
         cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
     }
+
     let writer = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     let setup = "CREATE TABLE item (id int PRIMARY KEY, parent int, n bigint); CREATE INDEX ON item (parent);
         INSERT INTO item SELECT k, k + 1, 0 FROM generate_series(1, 100) k";
     writer.batch_execute(setup).await.expect("the objects are new");
+
     let (_, reader) =
         wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
     let node = &cluster.nodes()[reader];
     let client = node.connect().await.expect("it serves");
+
     let queries =
         ["SELECT n FROM item WHERE parent = 3", "SELECT b.n FROM item a JOIN item b ON b.id = a.parent WHERE a.id = 1"];
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
@@ -178,13 +192,16 @@ async fn a_write_that_would_loop_on_a_stale_row_ends() {
     for scheduler in ["balance-leader", "colocate-leader"] {
         cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
     }
+
     let setup = "CREATE TABLE walk (id int PRIMARY KEY, step int, steps bigint); INSERT INTO walk VALUES (1, 1, 0)";
     cluster.nodes()[0].connect().await.expect("it serves").batch_execute(setup).await.expect("the table is new");
+
     let (leader, follower) =
         wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
     let writer = cluster.nodes()[leader].connect().await.expect("it serves");
     let client = cluster.nodes()[follower].connect().await.expect("it serves");
     client.batch_execute("SET statement_timeout = '30s'").await.expect("a setting");
+
     let update =
         "UPDATE walk SET steps = (WITH RECURSIVE r (i) AS (SELECT 0 UNION ALL SELECT i + step FROM r WHERE i < 5)
         SELECT count(*) FROM r) WHERE id = 1 RETURNING steps";

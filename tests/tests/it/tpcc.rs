@@ -108,6 +108,7 @@ fn postgresql_runs_all_transactions_at_each_level() {
     let server = Postgres::start();
     let dsn = server.impatient();
     output(tpcc("init", &dsn).args(SMALL).args(["--warehouses", "2", "--split"])).expect("init");
+
     let mut kinds = std::collections::BTreeSet::new();
     // Repeat until every TPC-C transaction type has occurred. On a busy machine, one run completes only a few.
     for (seed, level) in ["read-committed", "repeatable-read", "serializable"].into_iter().cycle().take(30).enumerate()
@@ -126,6 +127,7 @@ fn postgresql_runs_all_transactions_at_each_level() {
         ];
         let report: Value = serde_json::from_str(&output(tpcc("run", &dsn).args(flags)).expect(level)).expect("JSON");
         kinds.extend(report["transactions"].as_array().expect("a list").iter().map(|row| row["name"].to_string()));
+
         if level == "read-committed" {
             assert_eq!(report["errors"], serde_json::json!({}), "nothing deadlocks");
         }
@@ -133,6 +135,7 @@ fn postgresql_runs_all_transactions_at_each_level() {
             break;
         }
     }
+
     assert_eq!(kinds.len(), 5, "{kinds:?}");
     output(&mut tpcc("check", &dsn)).expect("check");
 }

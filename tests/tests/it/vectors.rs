@@ -52,6 +52,7 @@ impl Workload {
         for step in 0..8 {
             let id = self.random.random_range(1..ROWS + ROWS / 3);
             let to = self.random.random_range(0..LENGTH);
+
             let mut model = self.model.clone();
             let upsert =
                 format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
@@ -60,12 +61,14 @@ impl Workload {
                 _ => (upsert, model.insert(id, to)),
             };
             let places = [from.unwrap_or(to), to];
+
             rows(&writer, &format!("BEGIN; {write}")).await;
             check(&writer, &model, places[step % 2], 1).await;
             rows(&writer, if step % 4 == 3 { "ROLLBACK" } else { "COMMIT" }).await;
             if step % 4 != 3 {
                 self.model = model;
             }
+
             for place in places {
                 check(&reader, &self.model, place, if step == 7 { 100 } else { 1 }).await;
                 if let Some((old, model)) = &self.old {
@@ -157,12 +160,15 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     let old = cluster.nodes()[2].connect().await.unwrap();
+
     rows(&client, "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, v vector(2))").await;
     let insert = format!("INSERT INTO t SELECT n, ARRAY[n * 7919 % {LENGTH}, 0] FROM generate_series(1, {ROWS}) n");
     rows(&client, &insert).await;
     rows(&client, "CREATE INDEX near ON t USING hnsw (v vector_l2_ops)").await;
+
     let plan = client.query(&format!("EXPLAIN {}", search(0, 100)), &[]).await.unwrap();
     assert!(plan.iter().any(|line| line.get::<_, &str>(0).contains("Index Scan using near")));
+
     let model = Model::from_iter((1..=ROWS).map(|id| (id, id * 7919 % LENGTH)));
     rows(&old, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
     check(&old, &model, 0, 1).await;
@@ -171,10 +177,12 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
 
     split(node).await;
     workload.run(&cluster).await;
+
     for target in cluster.nodes() {
         transfer_leaders(target).await;
     }
     workload.run(&cluster).await;
+
     wait::until("the last two regions are merged", LIMIT, || async {
         if let [_, left, right] = &regions(node)?[..] {
             node.ctl(&["region", "merge", right, left])?;
@@ -186,7 +194,9 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
 
     workload.old = None;
     cluster.kill_all(&[0, 1, 2]);
-    (0..3).for_each(|index| cluster.start(index));
+    for index in 0..3 {
+        cluster.start(index);
+    }
     cluster.wait_ready().await;
     workload.run(&cluster).await;
     await_graphs(&cluster, &workload.model).await;

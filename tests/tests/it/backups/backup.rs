@@ -56,6 +56,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     let from = &source.nodes()[0];
     let to = &target.nodes()[0];
     let place = source.dir().join("backups");
+
     let old = from.connect().await.unwrap();
     let new = to.connect().await.unwrap();
     for sql in [
@@ -68,9 +69,11 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     rows(&old, "CREATE TABLE history AS SELECT people AS was, xmin AS version FROM people").await;
     let goods = "CREATE TABLE goods (name text PRIMARY KEY); INSERT INTO goods VALUES ('Zinc'), ('apple'), ('Bread')";
     rows(&connect(&(from.connection() + " dbname=shop")).await.unwrap(), goods).await;
+
     let back_up = || json(from.command("backup").arg("--to").arg(&place));
     let first = back_up();
     assert_eq!(back_up()["new_bytes"], 0, "an unchanged cluster adds no file");
+
     let verify = || output(Command::new(binary()).args(["backup", "verify", "--from"]).arg(&place));
     let restore = |node: &tests::cluster::Node| {
         output(node.command("restore").args(["--id", first["id"].as_str().unwrap(), "--from"]).arg(&place))
@@ -93,6 +96,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
         ("42P01".into(), "55000".into())
     );
     assert_eq!(refusal(&new, "CREATE ROLE early").await, "55000");
+
     assert_ne!(back_up()["new_bytes"], 0, "the next backup replaces the damaged file");
     rows(&old, "DELETE FROM people").await;
     back_up();
@@ -104,6 +108,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     assert_eq!(rows(&new, "SELECT string_agg(note, ' ' ORDER BY note) FROM notes").await, "Ada Bob Cy");
     let unchanged = "SELECT count(*) FROM history JOIN people ON was = people AND version = people.xmin";
     assert_eq!(rows(&new, unchanged).await, "2");
+
     let objects =
         "SELECT concat(encode(lo_get(4711), 'escape'), to_tsvector('words', 'cats'), stxname) FROM pg_statistic_ext";
     assert_eq!(rows(&new, objects).await, "a photo'cat':1pairs");
@@ -113,6 +118,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     assert_eq!(rows(&new, "SELECT sum(n) FROM items('<r><i>1</i><i>2</i></r>') n").await, "3");
     assert_eq!(refusal(&new, "INSERT INTO stays VALUES ('[4,6)')").await, "23P01");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
+
     let shop = connect(&(to.connection() + " dbname=shop")).await.unwrap();
     assert_eq!(rows(&shop, "SELECT name FROM goods WHERE name > 'b' ORDER BY name LIMIT 1").await, "Bread");
     assert_eq!(rows(&new, "SET ROLE ann; SELECT count(*) FROM glad").await, "2");
@@ -123,6 +129,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
 async fn survives(cluster: &mut Cluster, mut command: Child, begun: impl AsyncFn() -> bool) {
     wait::until("the command has begun", READY_LIMIT, || async { begun().await.then_some(()).context("not yet") })
         .await;
+
     cluster.kill(0);
     assert!(command.try_wait().unwrap().is_none(), "the node dies in the middle");
     let ended = || std::future::ready(command.try_wait().unwrap().context("it runs"));
@@ -154,6 +161,7 @@ async fn a_bank_under_load_is_restored_whole_though_nodes_die() {
             transfers.update(|count| count + u32::from(done));
         }
     };
+
     let back_up = async {
         wait::until("money moves", READY_LIMIT, || async { (transfers.get() > 5).then_some(()).context("not yet") })
             .await;
@@ -162,15 +170,18 @@ async fn a_bank_under_load_is_restored_whole_though_nodes_die() {
         survives(&mut source, command, async || files(folder.path()).len() > 2).await;
         ended.set(true);
     };
+
     tokio::join!(load, back_up);
     drop(source);
 
     let mut target = Cluster::start_ready(3).await;
     target.nodes()[1].ctl(&["cluster", "wait-ready"]).unwrap();
     let log = target.dir().join("node1.log");
+
     let command =
         target.nodes()[0].command("restore").arg("--from").arg(folder.path()).stdout(Stdio::null()).spawn().unwrap();
     survives(&mut target, command, async || fs::read_to_string(&log).unwrap().contains("a restore begins")).await;
+
     let books = "SELECT count(*), sum(balance), bool_or(balance <> id % 7), bool_and(s::int = id) FROM accounts";
     assert_eq!(rows(&target.nodes()[1].connect().await.unwrap(), books).await, "70000|210000|t|t");
 }

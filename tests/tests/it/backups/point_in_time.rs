@@ -80,8 +80,10 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     let place = source.dir().join("backups");
     let key = source.dir().join("key");
     fs::write(&key, "0123456789abcdef".repeat(4) + "\n").unwrap();
+
     let old = from.connect().await.unwrap();
     rows(&old, BEFORE_BACKUP).await;
+
     let set = ["schedule", "set", "--log-every", "200ms", "--to"];
     output(from.command("backup").args(set).arg(&place).arg("--key-file").arg(&key)).unwrap();
     let foreign = output(to.command("backup").args(set).arg(&place).arg("--key-file").arg(&key));
@@ -92,13 +94,16 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
         rows(&old, sql).await;
     }
     rows(&old, "CREATE SUBSCRIPTION feed CONNECTION 'port=1' PUBLICATION p WITH (connect = false)").await;
+
     let mut store = public_kv::connect(from).await.unwrap();
     public_kv::create(&mut store, "cache", NamespaceMode::Strong).await;
     public_kv::write(&mut store, "cache", &[("k", Some("v"))]).await.unwrap();
+
     next_restorable_time(from).await;
     let changes = files(&place, "changes").pop().unwrap();
     let expected = rows(&old, CONTENTS).await;
     let time = next_restorable_time(from).await;
+
     rows(&old, "DELETE FROM people; DROP TABLE loaded").await;
     next_restorable_time(from).await;
 
@@ -110,6 +115,7 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     assert!(refusal("2020-01-01").contains("restorable: ") && refusal("2200-01-01").contains("no change log follows"));
     let without_key = output(to.command("restore").arg("--from").arg(&place));
     assert!(without_key.unwrap_err().to_string().contains("--key-file"));
+
     let since = &changes["changes/".len()..][..20];
     let segment = files(&place, "log").into_iter().find(|path| path.starts_with(&format!("log/{since}"))).unwrap();
     for (path, is_missing) in [(changes, false), (segment, true)] {
@@ -127,6 +133,7 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     let new = to.connect().await.unwrap();
     assert_eq!(rows(&new, CONTENTS).await, expected);
     to.ctl(&["check"]).unwrap();
+
     let leftovers = "SELECT subenabled, subslotname, to_regrole('ann') FROM pg_subscription;
         SELECT relname FROM pg_class WHERE relname = 'scratch'";
     assert_eq!(rows(&new, leftovers).await, "f||ann");
@@ -175,6 +182,7 @@ async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
     rows(&node.connect().await.unwrap(), "CREATE TABLE t (v int)").await;
     set_schedule(node, &place, &[]);
     next_restorable_time(node).await;
+
     // The restart ends the backup's snapshot, so that only the schedule holds garbage collection back.
     cluster.kill(0);
     cluster.start(0);
@@ -191,6 +199,7 @@ async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
     set_schedule(node, &place, &["--every", "1s", "--keep", "1s"]);
     let are_gone = || async { first.iter().all(|path| !place.join(path).exists()).then_some(()).context("not yet") };
     wait::until("the first backup expires", READY_LIMIT, are_gone).await;
+
     set_schedule(node, &place, &[]);
     verify(&place, &next_restorable_time(node).await).unwrap();
     output(node.command("backup").args(["schedule", "remove"])).unwrap();

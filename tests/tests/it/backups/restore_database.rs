@@ -81,6 +81,7 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
     let home = &first.nodes()[0];
     let away = &second.nodes()[0];
     let place = first.dir().join("backups");
+
     let admin = open(home, "postgres").await;
     for sql in ["CREATE ROLE ann; CREATE ROLE bob; CREATE ROLE cy", "CREATE DATABASE shop LOCALE 'en_US.UTF-8'"] {
         rows(&admin, sql).await;
@@ -89,6 +90,7 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
     for sql in [SHOP, "ANALYZE people, notes"] {
         rows(&creator, sql).await;
     }
+
     let shop = open(home, "shop").await;
     let expected = answers(&shop).await;
     output(home.command("backup").arg("--to").arg(&place)).unwrap();
@@ -96,11 +98,13 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
 
     assert!(restore(home, &place, "mall", "other").unwrap_err().contains("has no database \"mall\""));
     assert!(restore(home, &place, "shop", "shop").unwrap_err().contains("already exists"));
+
     // In the other cluster, the backup's ids and role oids belong to other objects.
     let others = "CREATE ROLE bob; CREATE DOMAIN a AS int; CREATE DOMAIN b AS text; CREATE TABLE t (a a, b b);
                   INSERT INTO t VALUES (1, 'x')";
     let neighbour = open(away, "postgres").await;
     rows(&neighbour, others).await;
+
     for node in [home, away] {
         restore(node, &place, "shop", "copy").unwrap();
         let copy = open(node, "copy").await;
@@ -111,6 +115,7 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
         assert_eq!(rows(&copy, "SELECT count(*) FROM notes").await, "102");
         assert_eq!(rows(&copy, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
     }
+
     assert_eq!(rows(&shop, "SELECT concat(count(*), enum_range(NULL::mood)) FROM people").await, "0{blue,glad}");
     assert_eq!(rows(&neighbour, "SELECT concat(a + 1, b, pg_typeof(b)) FROM t").await, "2xb");
     assert_eq!(
@@ -126,15 +131,18 @@ async fn values_are_renumbered_although_their_type_keeps_its_oid() {
     let home = &first.nodes()[0];
     let away = &second.nodes()[0];
     let place = first.dir().join("backups");
+
     rows(&open(home, "postgres").await, "CREATE DATABASE shop").await;
     let shop = open(home, "shop").await;
     let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE SEQUENCE gap; DROP SEQUENCE gap;
                   CREATE TYPE pair AS (m mood, n int); CREATE TABLE t (p pair); INSERT INTO t VALUES ('(sad,1)')";
     rows(&shop, schema).await;
+
     output(home.command("backup").arg("--to").arg(&place)).unwrap();
     // The copy's ids begin one later, and have no gap.
     rows(&open(away, "postgres").await, "CREATE SEQUENCE shift").await;
     restore(away, &place, "shop", "copy").unwrap();
+
     let query = "SELECT concat(pg_typeof(p)::oid, p) FROM t";
     assert_eq!(rows(&open(away, "copy").await, query).await, rows(&shop, query).await);
 }

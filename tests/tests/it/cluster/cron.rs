@@ -24,12 +24,14 @@ async fn wait_for(client: &Client, condition: &str) {
 async fn each_firing_runs_once_and_jobs_outlive_their_node() {
     let mut cluster = Cluster::start_ready(3).await;
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+
     let setup = "CREATE EXTENSION pg_cron; CREATE TABLE ticks (fired_at bigint); CREATE TABLE starts (port int);
         SELECT cron.schedule('1 second', 'INSERT INTO ticks SELECT fired_at FROM cron.job_state WHERE jobid = 1');
         SELECT cron.schedule('1 second',
             $$BEGIN; INSERT INTO starts VALUES (current_setting('port')::int); COMMIT; SELECT pg_sleep(600)$$)";
     rows(&client, setup).await;
     wait_for(&client, "(SELECT count(*) > 3 FROM ticks) AND EXISTS (TABLE starts)").await;
+
     let port = rows(&client, "TABLE starts").await;
     let victim = cluster.nodes().iter().position(|node| node.sql_port().to_string() == port).expect("one run sleeps");
     let client = cluster.nodes()[(victim + 1) % 3].connect().await.expect("the cluster is ready");
@@ -54,6 +56,7 @@ async fn dumps_and_backups_carry_the_jobs() {
     let node = &cluster.nodes()[0];
     let dump = cluster.dir().join("dump.sql");
     let backup = cluster.dir().join("backup");
+
     let client = node.connect().await.expect("the cluster is ready");
     rows(&client, "CREATE EXTENSION pg_cron; SELECT cron.schedule('often', '1 second', 'SELECT 1')").await;
     output(node.command("backup").arg("--to").arg(&backup)).unwrap();
@@ -64,6 +67,7 @@ async fn dumps_and_backups_carry_the_jobs() {
     output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(node.connection()))
         .unwrap();
     rows(&client, "ALTER SYSTEM RESET cron.launch_active_jobs").await;
+
     let other = Cluster::start_ready(1).await;
     output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
     for copy in [client, other.nodes()[0].connect().await.expect("the cluster is ready")] {

@@ -87,9 +87,11 @@ fn leaders(node: &Node) -> Result<BTreeMap<u64, usize>> {
 async fn a_wiped_founder_comes_back_as_a_new_store() {
     let mut cluster = Cluster::launch(3);
     founded(&cluster).await;
+
     cluster.kill(2);
     fs::remove_dir_all(cluster.nodes()[2].data_dir()).expect("its disk is lost");
     cluster.start(2);
+
     let first = &cluster.nodes()[0];
     let wiped = &cluster.nodes()[2];
     let registered = wait::until("it is registered again", READY_LIMIT, || async {
@@ -103,6 +105,7 @@ async fn a_wiped_founder_comes_back_as_a_new_store() {
         matches!(at_its_address[..], [(id, _)] if *id > 3),
         "under a new id, and nobody else is there: {registered:?}"
     );
+
     wait::until("it follows the cluster", READY_LIMIT, || async {
         ensure!(stores(wiped)? == stores(first)?, "it sees another cluster");
         Ok(())
@@ -116,10 +119,12 @@ async fn founders_with_unequal_lists_say_so() {
     let b = StandaloneNode::new();
     let a_address = a.listen.address();
     let b_address = b.listen.address();
+
     let _first = a.spawn(&[a_address.clone(), b_address.clone(), "127.0.0.1:1".into()]);
     let mut command = b.command(&[a_address, b_address]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut second = Process(command.spawn().expect("flaredb starts"));
+
     let status = wait::until("the second gives up", READY_LIMIT, || {
         let end = second.0.try_wait();
         async { end?.context("it still waits") }
@@ -135,9 +140,11 @@ async fn founders_with_unequal_lists_say_so() {
 async fn a_node_outside_the_list_joins_and_answers() {
     let cluster = Cluster::launch(1);
     founded(&cluster).await;
+
     let newcomer = StandaloneNode::new();
     let first = &cluster.nodes()[0];
     let _process = newcomer.spawn(&[first.address()]);
+
     wait::until("both say that it is there", READY_LIMIT, || async {
         let known_stores = stores(first)?;
         let state =
@@ -157,19 +164,23 @@ async fn a_node_joins_while_pd_is_on_no_founder() {
     let cluster = Cluster::launch(1);
     founded(&cluster).await;
     let founder = &cluster.nodes()[0];
+
     let [second, third] = std::array::from_fn(|_| StandaloneNode::new());
     let store_at = |node: &StandaloneNode| -> Result<u64> {
         let is_up = |(address, state): &(String, String)| *address == node.listen.address() && state == "up";
         stores(founder)?.into_iter().find(|(_, store)| is_up(store)).map(|(id, _)| id).context("it has not joined")
     };
+
     let _second = second.spawn(&[founder.address()]);
     let store = wait::until("the second node joins", READY_LIMIT, || async { store_at(&second) }).await.to_string();
+
     wait::until("the second node is PD", READY_LIMIT, || async {
         // PD may add the replica by itself first.
         drop(founder.ctl(&["region", "move", "1", "--from", "1", "--to", &store]));
         founder.ctl(&["region", "transfer-leader", "1", &store])
     })
     .await;
+
     let _third = third.spawn(&[founder.address()]);
     wait::until("the third node joins", READY_LIMIT, || async { store_at(&third) }).await;
 }
@@ -179,6 +190,7 @@ async fn sigterm_hands_every_leadership_over_first() {
     let mut cluster = Cluster::launch(3);
     founded(&cluster).await;
     let known_stores = stores(&cluster.nodes()[2]).expect("PD answers");
+
     for index in 0..2 {
         let address = cluster.nodes()[index].address();
         let (&gone, _) = known_stores.iter().find(|(_, (at, _))| *at == address).expect("a founder");
@@ -186,6 +198,7 @@ async fn sigterm_hands_every_leadership_over_first() {
         assert_eq!(status.code(), Some(0));
         let log = cluster.nodes()[index].log();
         assert!(log.contains("leaderships are handed over") && log.contains("left=0"), "{log}");
+
         let others = &cluster.nodes()[2];
         wait::until("others lead", READY_LIMIT, || async {
             let led = leaders(others)?;
@@ -193,6 +206,7 @@ async fn sigterm_hands_every_leadership_over_first() {
             Ok(())
         })
         .await;
+
         cluster.start(index);
         founded(&cluster).await;
     }

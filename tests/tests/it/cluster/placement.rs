@@ -87,6 +87,7 @@ impl Writer {
     async fn start(node: &Node) -> Writer {
         let client = node.connect().await.expect("the cluster is ready");
         client.batch_execute("CREATE TABLE written (id bigint PRIMARY KEY)").await.expect("a table");
+
         let stop = Arc::new(AtomicBool::new(false));
         let written = Arc::new(AtomicU64::new(0));
         let stopped = stop.clone();
@@ -162,9 +163,11 @@ async fn regions_are_split_and_led_by_hand() {
                 .await;
         assert_eq!(output["leader_store"].to_string(), store);
     }
+
     node.ctl(&["scheduler", "enable", "balance-leader"]).expect("switches");
     let done = node.ctl(&["operator", "list", "--all", "--region", &id]).expect("a list");
     assert!(done.as_array().is_some_and(|l| l.iter().any(|op| op["state"] == "done")), "{done}");
+
     wait::until("leaders are even", CHANGE_LIMIT, || async {
         let led = leaders(node)?;
         let most = led.values().max().unwrap_or(&0);
@@ -196,6 +199,7 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     let writer = Writer::start(&cluster.nodes()[1]).await;
     let id = largest_region(node).await.to_string();
     let before = regions(node).expect("a list").len();
+
     // Test region merges in both directions: into the left neighbour, and into the right one.
     let (left, right) = halves(node, &id).await;
     let output = node.ctl(&["region", "merge", &right, &left]).expect("merges");
@@ -211,6 +215,7 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     node.ctl(&["region", "merge", &right, &left, "--no-wait"]).expect("is planned");
     cluster.kill(2);
     cluster.start(2);
+
     let node = &cluster.nodes()[0];
     let back = &cluster.nodes()[2];
     wait::until("it is merged all the same", MOVE_LIMIT, || async {
@@ -221,15 +226,17 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
         Ok(())
     })
     .await;
+
     let client = wait::until("it serves SQL", CHANGE_LIMIT, || async { back.connect().await }).await;
-    let found: i64 = client.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
-    assert_eq!((rows(back).await.expect("reads"), found), (2_000, written));
+    let count: i64 = client.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
+    assert_eq!((rows(back).await.expect("reads"), count), (2_000, written));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_makes_no_sense_is_refused_with_the_reason() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[1];
+
     refused(node, &["region", "show", "99"], "no region 99");
     refused(node, &["region", "split", "99", "--at-half"], "no region 99");
     refused(node, &["region", "move", "99", "--from", "1", "--to", "2"], "no region 99");
@@ -240,14 +247,17 @@ async fn what_makes_no_sense_is_refused_with_the_reason() {
     refused(node, &["region", "split", "2", "--key", "xyz"], "not hexadecimal");
     refused(node, &["region", "split", "1", "--at-half"], "region 1 is PD's");
     refused(node, &["region", "split", "2", "--at-half", "--epoch", "9/9"], "not 9/9");
+
     refused(node, &["region", "merge", "2", "4"], "not neighbours");
     refused(node, &["region", "merge", "2", "2"], "not neighbours");
     refused(node, &["region", "merge", "2", "1"], "region 1 is PD's");
     refused(node, &["region", "merge", "2", "99"], "no region 99");
+
     refused(node, &["region", "move", "2", "--from", "1", "--to", "1"], "to the same store");
     refused(node, &["region", "move", "2", "--from", "1", "--to", "2"], "has a replica on store 2 already");
     refused(node, &["region", "move", "2", "--from", "1", "--to", "7"], "no store 7");
     refused(node, &["region", "transfer-leader", "2", "7"], "no store 7");
+
     refused(node, &["store", "drain", "1"], "2 stores would be left for regions of 3 replicas");
     refused(node, &["store", "remove", "1"], "2 stores would be left for regions of 3 replicas");
     refused(node, &["store", "drain", "7"], "no store 7");
@@ -262,8 +272,10 @@ async fn stores_that_are_down_get_nothing() {
     for name in ["balance-region", "balance-leader", "hot-region"] {
         cluster.nodes()[0].ctl(&["scheduler", "disable", name]).expect("switches");
     }
+
     let (index, id) = fourth(&mut cluster).await;
     let dead = store_of(&cluster.nodes()[0], &cluster.nodes()[2]).expect("it is there").to_string();
+
     // Kill the fourth node first, so that PD has no store to repair replicas onto.
     cluster.kill(index);
     let node = &cluster.nodes()[0];
@@ -276,6 +288,7 @@ async fn stores_that_are_down_get_nothing() {
     .await;
     refused(node, &["region", "move", "2", "--from", "1", "--to", &to], "it takes no replicas");
     refused(node, &["store", "drain", &dead], "2 stores would be left for regions of 3 replicas");
+
     cluster.kill(2);
     let node = &cluster.nodes()[0];
     wait::until("its silence is noticed", CHANGE_LIMIT, || async {
@@ -285,6 +298,7 @@ async fn stores_that_are_down_get_nothing() {
     })
     .await;
     refused(node, &["region", "transfer-leader", "2", &dead], "does not answer");
+
     // Removing another store must be refused, because too few stores would be left for three replicas per region.
     refused(node, &["store", "remove", "1"], "1 stores would be left for regions of 3 replicas");
 }
@@ -307,9 +321,11 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     let mut cluster = Cluster::start_ready(3).await;
     fill(&cluster.nodes()[0], 500).await;
     let writer = Writer::start(&cluster.nodes()[1]).await;
+
     let (index, id) = fourth(&mut cluster).await;
     let first = &cluster.nodes()[0];
     let new = &cluster.nodes()[index];
+
     wait::until("it has its share", MOVE_LIMIT, || async {
         let on_it = voters(first)?.iter().filter(|on| on.contains(&id)).count();
         let led = leaders(first)?.get(&id).copied().unwrap_or(0);
@@ -320,11 +336,12 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     })
     .await;
     whole(first, None).await;
+
     let written = writer.finish().await;
     let sql = wait::until("it serves SQL", CHANGE_LIMIT, || async { new.connect().await }).await;
     assert_eq!(rows(new).await.expect("reads"), 500);
-    let found: i64 = sql.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
-    assert_eq!(found, written);
+    let count: i64 = sql.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
+    assert_eq!(count, written);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -351,14 +368,17 @@ async fn a_store_is_drained_and_removed_under_load() {
     fill(&cluster.nodes()[0], 500).await;
     fourth(&mut cluster).await;
     let writer = Writer::start(&cluster.nodes()[0]).await;
+
     let first = &cluster.nodes()[0];
     let leaver = &cluster.nodes()[2];
     let id = store_of(first, leaver).expect("it is there");
     let gone = first.ctl(&["store", "remove", &id.to_string()]).expect("its replicas go elsewhere");
     assert_eq!(gone["state"], "removed");
+
     let all = voters(first).expect("a list");
     assert!(all.iter().all(|on| on.len() == 3 && !on.contains(&id)), "{all:?}");
     let written = writer.finish().await;
+
     // The removed store's process exits on its own and logs why. After a restart it does the same.
     for start_again in [true, false] {
         let status = wait::until("the removed node ends", CHANGE_LIMIT, || {
@@ -372,9 +392,10 @@ async fn a_store_is_drained_and_removed_under_load() {
         }
     }
     assert!(cluster.nodes()[2].log().contains(&format!("store {id} was removed from the cluster: this node ends")));
+
     let client = cluster.nodes()[1].connect().await.expect("it serves");
-    let found: i64 = client.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
-    assert!(written > 0 && found == written, "{found} rows, {written} were acknowledged");
+    let count: i64 = client.query_one("SELECT count(*) FROM written", &[]).await.expect("reads").get(0);
+    assert!(written > 0 && count == written, "{count} rows, {written} were acknowledged");
     let removed_count: i64 = client
         .query_one("SELECT count(*) FROM flaredb.stores WHERE state = 'removed'", &[])
         .await
@@ -406,12 +427,14 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
     let first = &cluster.nodes()[0];
     first.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     fill(first, 100).await;
+
     let region = || anyhow::Ok(first.ctl(&["region", "list", "--table", "filled"])?[0].clone());
     let holder = first.connect().await.unwrap();
     let is_follower = |node: &&Node| region().unwrap()["leader_store"] != store_of(first, node).unwrap();
     let node = cluster.nodes().iter().find(is_follower).unwrap();
     let client = node.connect().await.unwrap();
     let store = store_of(first, node).unwrap();
+
     // Each of these transactions only locks a row, without writing it. Its COMMIT fails if the lock was lost meanwhile.
     let load = async || {
         for id in 2..100 {
@@ -420,6 +443,7 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
             client.batch_execute("COMMIT").await.expect("the lock has stood");
         }
     };
+
     holder.batch_execute("BEGIN; SELECT FROM filled WHERE id = 1 FOR UPDATE").await.unwrap();
     let refusals = || {
         let operators = first.ctl(&["operator", "list", "--all", "--region", &region()?["id"].to_string()])?;
@@ -431,6 +455,7 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
         Ok(())
     })
     .await;
+
     holder.batch_execute("COMMIT").await.expect("the long lock has stood");
     wait::until("the gateway's store leads", MOVE_LIMIT, || async {
         load().await;

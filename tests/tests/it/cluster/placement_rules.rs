@@ -66,6 +66,7 @@ async fn five_replicas_outlive_two_nodes() {
     })
     .await;
     assert_eq!(rows(&client, "SELECT count(*), sum(v) FROM t").await, "501|125751");
+
     wait::until("the new PD knows the table", MOVE_LIMIT, || async {
         let replicas = rows(&client, "SELECT DISTINCT replicas FROM flaredb.regions WHERE table_names = 't'").await;
         ensure!(replicas == "5", "{replicas:?}");
@@ -77,6 +78,7 @@ async fn five_replicas_outlive_two_nodes() {
 #[tokio::test]
 async fn rules_follow_their_tables() {
     let (cluster, client) = start(&["a", "a", "b", "c"]).await;
+
     let policies =
         "SELECT scope, table_name, replicas, constraints, leader_preference FROM flaredb.placement ORDER BY 1, 2";
     let in_force = "SELECT count(*) FROM flaredb.regions WHERE constraints IS NOT NULL OR violations LIKE '%policies%'";
@@ -91,6 +93,7 @@ async fn rules_follow_their_tables() {
     let options = rows(&client, "SELECT unnest(reloptions) FROM pg_class WHERE relname = 't'").await;
     assert_eq!(options, "fillfactor=90\nconstraints=zone=a,zone=b\nleader_preference=zone=b");
     placed(&client, "r.table_name = 't'", "aab|b").await;
+
     let region = rows(&client, "SELECT region_id FROM flaredb.regions WHERE table_name = 't'").await;
     let stores = rows(&client, "SELECT min(store_id) FROM flaredb.stores GROUP BY labels ORDER BY labels").await;
     let stores = Vec::from_iter(stores.lines());
@@ -100,6 +103,7 @@ async fn rules_follow_their_tables() {
         let error = cluster.nodes()[0].ctl(verb).expect_err("it would break the rule");
         assert!(format!("{error:#}").contains("zone=a,zone=b"), "{error:#}");
     }
+
     for change in [
         "TRUNCATE t",
         "ALTER TABLE t ALTER v TYPE text",
@@ -109,6 +113,7 @@ async fn rules_follow_their_tables() {
         rows(&client, change).await;
         placed(&client, "r.table_name = 't'", "aab|b").await;
     }
+
     rows(&client, "DROP TABLE t").await;
     assert_eq!(rows(&client, in_force).await, "0");
 
@@ -123,6 +128,7 @@ async fn rules_follow_their_tables() {
     placed(&client, "r.table_name = 'high'", "aac|c").await;
     placed(&client, "r.table_name = 'low'", "aac|a").await;
     placed(&client, "r.region_id = 1", "abc|a").await;
+
     rows(&client, "ALTER TABLE p DETACH PARTITION high; ALTER SYSTEM RESET leader_preference").await;
     placed(&client, "r.table_name = 'high'", "abc|c").await;
     impossible_rules_are_refused(&client).await;
@@ -152,6 +158,7 @@ async fn impossible_rules_are_refused(client: &Client) {
     ] {
         assert_eq!(message(client, sql).await, format!("22023: cannot place {expected}"));
     }
+
     for sql in [
         "ALTER TABLE p SET (replicas = 4)",
         "ALTER TABLE p SET (replicas)",
@@ -164,6 +171,7 @@ async fn impossible_rules_are_refused(client: &Client) {
         assert_eq!(refusal(client, sql).await, "22023", "{sql}");
     }
     assert_eq!(refusal(client, "ALTER SYSTEM SET work_mem = '1MB'").await, "0A000");
+
     rows(client, "CREATE ROLE ann").await;
     rows(client, "SET ROLE ann").await;
     for sql in ["ALTER TABLE p SET (replicas = 3)", "ALTER SYSTEM SET replicas = 3", "TABLE flaredb.placement"] {
@@ -176,16 +184,19 @@ async fn policies_whose_zone_is_gone_can_be_mended_step_by_step() {
     let (mut cluster, client) = start(&["a"]).await;
     rows(&client, "ALTER SYSTEM SET constraints = 'zone=a'; ALTER SYSTEM SET leader_preference = 'zone=a'").await;
     rows(&client, "CREATE TABLE t (id int) WITH (leader_preference = 'zone=a')").await;
+
     cluster.kill(0);
     cluster.set_zone(0, "b");
     cluster.start(0);
     cluster.wait_ready().await;
+
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     wait::until("PD knows the new zone", MOVE_LIMIT, || async {
         ensure!(rows(&client, "SELECT labels FROM flaredb.stores").await == "zone=b");
         Ok(())
     })
     .await;
+
     assert_eq!(refusal(&client, "ALTER SYSTEM SET constraints = 'zone=x'").await, "22023");
     rows(&client, "ALTER TABLE t SET (leader_preference = 'zone=b')").await;
     rows(&client, "ALTER SYSTEM RESET leader_preference").await;

@@ -13,6 +13,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 async fn secondary_indexes_are_split() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+
     for sql in [
         "CREATE TABLE t (city text, age int, tags int[], code int UNIQUE)",
         "INSERT INTO t SELECT chr(97 + n % 26), n % 90, ARRAY[n], n FROM generate_series(1, 300) n",
@@ -23,14 +24,17 @@ async fn secondary_indexes_are_split() {
     ] {
         rows(&client, sql).await;
     }
+
     let starts =
         |index| format!("SELECT start_pretty FROM flaredb.regions WHERE index_name = '{index}' ORDER BY start_key");
     assert!(rows(&client, &starts("t_city")).await.ends_with("('k')\n('p', 40)"));
     assert_eq!(rows(&client, &starts("t_code_key")).await, "start of t\n(100)\n(200)");
     assert_eq!(rows(&client, &starts("t_upper")).await.lines().count(), 1);
+
     rows(&client, "SET enable_seqscan = off").await;
     let counts = "SELECT (SELECT count(*) FROM t WHERE city >= 'b'), (SELECT count(*) FROM t WHERE upper(city) >= 'B')";
     assert_eq!(rows(&client, counts).await, "289|289");
+
     refused(&client, "INSERT INTO t (code) VALUES (200)", "23505").await;
     refused(&client, "ALTER INDEX t_city SPLIT AT VALUES ('a', 1, 2)", "42601").await;
     refused(&client, "ALTER INDEX t_city SPLIT INTO 2", "0A000").await;
@@ -47,14 +51,17 @@ async fn regions_keep_their_size_under_a_large_transaction() {
     let writer = connect().await;
     let watcher = connect().await;
     let is_written = Cell::new(false);
+
     rows(&writer, "CREATE TABLE t (k int PRIMARY KEY, v text)").await;
     rows(&writer, "INSERT INTO t VALUES (0, '')").await;
+
     let sizes = async || {
         let sql = "SELECT approximate_bytes FROM flaredb.regions WHERE 't' = ANY (string_to_array(table_names, ','))";
         let sizes = Vec::<i64>::from_iter(watcher.query(sql, &[]).await?.iter().map(|row| row.get(0)));
         assert!(sizes.iter().all(|bytes| *bytes <= 3 * SPLIT_BYTES), "{sizes:?}");
         anyhow::Ok(sizes)
     };
+
     let write = async {
         // A row fills a block of RocksDB, so the 48 MB are hardly compressed.
         let noise = rows(&writer, "SELECT string_agg(md5(n::text), '') FROM generate_series(1, 600) n").await;
@@ -67,6 +74,7 @@ async fn regions_keep_their_size_under_a_large_transaction() {
         Ok(())
     });
     tokio::join!(write, watch);
+
     rows(&writer, "COMMIT").await;
     assert_eq!(rows(&writer, "SELECT count(*) FROM t").await, "2501");
     wait::until("the regions are neither too large nor slivers", LIMIT, || async {
@@ -105,8 +113,10 @@ async fn explain_the_view_and_ctl_agree_after_a_split() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let client = node.connect().await.expect("the cluster is ready");
+
     rows(&client, "CREATE TABLE account (id bigint PRIMARY KEY); INSERT INTO account VALUES (2500)").await;
     rows(&client, "ALTER TABLE account SPLIT AT VALUES (1000), (2000)").await;
+
     let plan = explained(&client, "SELECT * FROM account WHERE id = 2500").await;
     let region = rows(&client, "SELECT region_id FROM flaredb.regions WHERE start_pretty = '(2000)'").await;
     assert!(plan.contains(&format!("Region {region} on")), "{region} is not in\n{plan}");
@@ -132,6 +142,7 @@ async fn tables_are_cut_by_sql() {
     let four = borders(&client, "spread").await;
     assert_eq!(four.len(), 4, "{four:?}");
     assert!(four[0].starts_with("start of") && four[1].contains("250") && four[3].contains("750"), "{four:?}");
+
     run("INSERT INTO spread SELECT g, 'x' FROM generate_series(0, 999) AS s(g)").await;
     let plan = explained(&client, "SELECT * FROM spread WHERE id IN (1, 999)").await;
     let regions =
@@ -152,14 +163,17 @@ async fn tables_are_cut_by_sql() {
     let pair = borders(&client, "pair").await;
     // Do not check the first region's start key, because it is just the end of the previous table, `spread`.
     assert!(pair.len() == 3 && pair[1].contains('k') && pair[2].contains("-5"), "{pair:?}");
+
     run("CREATE TABLE IF NOT EXISTS pair (a int PRIMARY KEY) SPLIT AT VALUES (1)").await;
     run("ALTER TABLE IF EXISTS missing SPLIT AT VALUES (1)").await;
     run("ALTER INDEX IF EXISTS missing_pkey SPLIT AT VALUES (1)").await;
     assert_eq!(borders(&client, "pair").await.len(), 3);
+
     let listed = cluster.nodes()[0].ctl(&["region", "list", "--table", "public.pair"]).expect("it is found by name");
     assert_eq!(listed.as_array().map(Vec::len), Some(3), "{listed}");
     let missing = cluster.nodes()[0].ctl(&["region", "list", "--table", "missing"]).expect_err("no such table");
     assert!(format!("{missing:#}").contains("relation \"missing\" does not exist"), "{missing:#}");
+
     run("CREATE TABLE beside (id int PRIMARY KEY); CREATE TABLE beyond (id int PRIMARY KEY)").await;
     let both = "SELECT count(*) FROM flaredb.regions WHERE table_names LIKE '%beside,%beyond%'";
     assert_eq!(client.query_one(both, &[]).await.expect("regions").get::<_, i64>(0), 1);

@@ -37,10 +37,12 @@ async fn the_expression_is_validated_and_follows_its_columns() {
     let setup = "CREATE TABLE t (k int, e timestamptz) WITH (fillfactor = 50, ttl_pause);
         CREATE DOMAIN d AS timestamptz; CREATE FUNCTION f() RETURNS timestamptz STABLE RETURN now()";
     rows(&client, setup).await;
+
     let set = |text: &str| format!("ALTER TABLE t SET (ttl_expiration_expression = $${text}$$)");
     for text in ["", "k", "e) OR (true", "e; SELECT 1", "e --", "e, e", "(SELECT e)", "clock_timestamp()", "f()"] {
         assert_eq!(refusal(&client, &set(text)).await, "22023", "{text}");
     }
+
     rows(&client, &set("coalesce(e, NULL)")).await;
     for (sql, state) in [
         (&*set("missing"), "42703"),
@@ -53,6 +55,7 @@ async fn the_expression_is_validated_and_follows_its_columns() {
     ] {
         assert_eq!(refusal(&client, sql).await, state, "{sql}");
     }
+
     rows(&client, r#"ALTER TABLE t DROP k; ALTER TABLE t RENAME e TO "a\,b""#).await;
     let options = "SELECT unnest(reloptions) FROM pg_class WHERE relname = 't'";
     let shown = rows(&client, options).await;
@@ -60,6 +63,7 @@ async fn the_expression_is_validated_and_follows_its_columns() {
     assert!(text.contains(r#""a\,b""#), "{text}");
     rows(&client, &set(text)).await;
     assert_eq!(rows(&client, options).await, shown);
+
     rows(&client, "ALTER TABLE t RESET (ttl)").await;
     assert_eq!(rows(&client, options).await, "fillfactor=50");
 }
@@ -81,11 +85,13 @@ async fn rows_expire_under_every_kind_of_key() {
         CREATE TABLE d PARTITION OF p DEFAULT; INSERT INTO p VALUES (100, '2000-01-01')"
     );
     rows(&client, &setup).await;
+
     for table in ["a", "b", "c", "d", "m"] {
         let expiry = "now() + interval '1 day' * CASE k WHEN 7 THEN 1 WHEN 9 THEN NULL ELSE -1 END";
         rows(&client, &format!("INSERT INTO {table} SELECT k, {expiry} FROM generate_series(1, 20) k")).await;
         wait_for(&client, &format!("SELECT array_agg(k ORDER BY k) FROM {table}"), "{7,9}").await;
     }
+
     wait_for(&client, &format!("SELECT sum(done) FROM {JOBS}"), "90").await;
     assert_eq!(rows(&client, "SELECT k FROM paused").await, "100");
 }
@@ -125,19 +131,23 @@ async fn subscribed_tables_and_partitions_of_other_owners_keep_their_rows() {
     let (publisher, source) = start(1).await;
     let (_cluster, client) = start(1).await;
     rows(&source, "CREATE TABLE t (e timestamptz); CREATE PUBLICATION p FOR TABLE t").await;
+
     let setup = format!(
         "CREATE TABLE t (e timestamptz); CREATE TABLE p (e timestamptz) PARTITION BY RANGE (e) WITH ({TTL});
         CREATE TABLE d PARTITION OF p DEFAULT; CREATE ROLE bob; ALTER TABLE d OWNER TO bob;
         INSERT INTO t VALUES (now()); INSERT INTO p VALUES (now())"
     );
     rows(&client, &setup).await;
+
     let address = publisher.nodes()[0].connection();
     let with = "enabled = false, create_slot = false, slot_name = NONE";
     rows(&client, &format!("CREATE SUBSCRIPTION s CONNECTION '{address}' PUBLICATION p WITH ({with})")).await;
     rows(&client, &format!("ALTER TABLE t SET ({TTL})")).await;
+
     wait_for(&client, &format!("SELECT count(DISTINCT last_error) FROM {JOBS} AND failures > 0"), "2").await;
     let count = "SELECT count(*) FROM (TABLE t UNION ALL TABLE p) u";
     assert_eq!(rows(&client, count).await, "2");
+
     rows(&client, "DROP SUBSCRIPTION s").await;
     rows(&client, "ALTER TABLE d OWNER TO postgres").await;
     wait_for(&client, count, "0").await;
@@ -180,8 +190,10 @@ async fn a_dump_keeps_the_parameters() {
     let node = &cluster.nodes()[0];
     let dump = cluster.dir().join("dump.sql");
     let address = |database: &str| format!("{} dbname={database}", node.connection());
+
     let expected = create_tables_with_options(&client).await;
     rows(&client, "CREATE DATABASE twin").await;
+
     output(Command::new(reference_bin().join("pg_dump")).arg("-f").arg(&dump).arg(node.connection())).unwrap();
     output(
         Command::new(reference_bin().join("psql"))
@@ -190,6 +202,7 @@ async fn a_dump_keeps_the_parameters() {
             .arg(address("twin")),
     )
     .unwrap();
+
     let twin = connect(&address("twin")).await.unwrap();
     assert_eq!(rows(&twin, OPTIONS).await, expected);
     rows(&twin, "INSERT INTO h VALUES (2, '2000-01-01'); INSERT INTO t VALUES (2, '2000-01-01')").await;

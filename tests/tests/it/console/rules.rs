@@ -41,6 +41,7 @@ async fn requests_from_other_sites_are_refused() {
     for header in ["default-src 'none'", "frame-ancestors 'none'", "x-frame-options: DENY", "nosniff"] {
         assert!(page.status == 200 && page.head.contains(header), "{header}: {page:?}");
     }
+
     let admin = Client::log_in(&address, "postgres", "p").unwrap();
     let cookie = admin.cookie.as_str();
     let token = admin.token.as_str();
@@ -56,11 +57,13 @@ async fn requests_from_other_sites_are_refused() {
     ] {
         assert_eq!(request(&address, "/api/cluster", headers, None).status, status, "{headers:?}");
     }
+
     assert_eq!(request(&address, "/healthz", &["Host: other.example"], None).status, 200, "probes take any name");
     assert_eq!(request(&address, "/api/login", &[], Some("{}")).status, 403, "a form cannot log in");
     assert_eq!(admin.get("/api/action").status, 405);
     assert_eq!(admin.post("/api/action", &json!({ "action": "unknown" })).status, 400);
     assert_eq!(admin.post("/api/action", &json!("x".repeat(9_000))).status, 413);
+
     assert_eq!(admin.post("/api/logout", &json!({})).status, 200);
     for path in READS {
         assert_eq!(admin.get(path).status, 401, "{path}");
@@ -76,6 +79,7 @@ async fn logins_follow_the_roles_and_the_login_rules() {
         let refusal = Client::log_in(&address, user, password).unwrap_err();
         assert!(refusal.status == status && refusal.body.to_string().contains(sqlstate), "{user}: {refusal:?}");
     }
+
     let reject = "ALTER SYSTEM SET hba = 'host all watcher all reject\nhost all all all scram-sha-256'";
     for (change, undo) in [
         ("REVOKE pg_monitor FROM watcher", "GRANT pg_monitor TO watcher"),
@@ -92,6 +96,7 @@ async fn logins_follow_the_roles_and_the_login_rules() {
         sql.batch_execute(undo).await.unwrap();
         assert_eq!(watcher.get("/api/cluster").status, 401, "an ended login stays ended");
     }
+
     let guess = || Client::log_in(&address, "app", "wrong").unwrap_err().status;
     let statuses = std::thread::scope(|scope| [(); 16].map(|()| scope.spawn(guess)).map(|guess| guess.join().unwrap()));
     assert!(statuses.contains(&429), "guesses are throttled: {statuses:?}");
@@ -102,21 +107,25 @@ async fn monitors_read_and_only_superusers_change_the_cluster() {
     let (_cluster, address, sql) = with_roles().await;
     let watcher = Client::log_in(&address, "watcher", "w").unwrap();
     let admin = Client::log_in(&address, "postgres", "p").unwrap();
+
     for path in READS {
         let reply = watcher.get(path);
         assert_eq!(reply.status, 200, "{path}: {reply:?}");
     }
     assert!(!watcher.get("/api/attention").body.to_string().contains("cannot be read"));
+
     let pid: i32 = rows(&sql, "SELECT pg_backend_pid()").await.parse().unwrap();
     for action in ["cancel", "terminate", "drain", "undrain", "split", "move", "transfer_leader"] {
         let body = json!({ "action": action, "pid": pid, "store": 1, "region": 2, "from": 1, "to": 2 });
         assert_eq!(watcher.post("/api/action", &body).status, 403, "{action}");
     }
+
     sql.batch_execute("CREATE TABLE t (a int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 1000)")
         .await
         .unwrap();
     let region: u64 =
         rows(&sql, "SELECT min(region_id) FROM flaredb.regions WHERE table_names = 't'").await.parse().unwrap();
+
     let split = admin.post("/api/action", &json!({ "action": "split", "region": region }));
     assert_eq!(split.status, 200, "{split:?}");
     wait::until("the split is an event", READY_LIMIT, || async {
@@ -127,6 +136,7 @@ async fn monitors_read_and_only_superusers_change_the_cluster() {
         Ok(())
     })
     .await;
+
     let refused = admin.post("/api/action", &json!({ "action": "move", "region": region, "from": 1, "to": 9 }));
     assert_eq!(refused.status, 400, "PD's refusal is passed on: {refused:?}");
 }
@@ -151,6 +161,7 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     ] {
         sql.batch_execute(statement).await.unwrap();
     }
+
     let watcher = Client::log_in(&address, "watcher", "w").unwrap();
     let admin = Client::log_in(&address, "postgres", "p").unwrap();
     let statements = admin.get("/api/statements").body["statements"].take();
@@ -159,6 +170,7 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
         statements.as_array().unwrap().iter().find(starts).unwrap_or_else(|| panic!("{start}: {statements}"))
     };
     let plan = |start| admin.post("/api/plan", recorded(start)).body.to_string();
+
     assert!(plan("INSERT").contains("Insert on t"), "{}", plan("INSERT"));
     assert!(plan("UPDATE").contains("Update on t"), "{}", plan("UPDATE"));
     assert!(plan("SELECT b").contains("Scan"), "the statement's own search path applies: {}", plan("SELECT b"));
@@ -173,9 +185,11 @@ async fn keys_are_shown_only_to_roles_that_may_read_them() {
     let (cluster, address, sql) = with_roles().await;
     rows(&sql, "CREATE TABLE t (token text PRIMARY KEY, n int); INSERT INTO t VALUES ('secret', 7)").await;
     rows(&sql, "ALTER TABLE t SPLIT AT VALUES ('secret')").await;
+
     let region = "SELECT region_id FROM flaredb.regions WHERE start_pretty LIKE '%secret%'";
     let region: i64 =
         wait::until("the split", READY_LIMIT, || async { Ok(sql.query_one(region, &[]).await?.get(0)) }).await;
+
     let holder = connect(&(cluster.nodes()[0].connection() + " password=p")).await.unwrap();
     let watcher = Client::log_in(&address, "watcher", "w").unwrap();
     for (change, is_shown) in [
@@ -188,6 +202,7 @@ async fn keys_are_shown_only_to_roles_that_may_read_them() {
         rows(&holder, "ROLLBACK").await;
         rows(&sql, change).await;
         rows(&holder, "BEGIN; SELECT 1 FROM t WHERE n = 7 FOR UPDATE").await;
+
         rows(&sql, "SET ROLE watcher").await;
         for (query, secret) in [
             ("SELECT \"row\" FROM flaredb.locks", "secret"),
@@ -197,6 +212,7 @@ async fn keys_are_shown_only_to_roles_that_may_read_them() {
             assert_eq!(rows(&sql, query).await.contains(secret), is_shown, "{change}: {query}");
         }
         rows(&sql, "RESET ROLE").await;
+
         let page = wait::until("the console knows the region", READY_LIMIT, || async {
             let reply = watcher.get(&format!("/api/region?id={region}"));
             ensure!(reply.status == 200 && reply.body["start"].as_str().is_some_and(|key| key.starts_with(['(', '<'])));

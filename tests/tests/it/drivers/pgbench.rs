@@ -24,6 +24,7 @@ async fn the_sums_agree_after_all_scripts_in_all_modes() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
     pgbench(node, &["-i", "-q", "-s", "1"]);
+
     for script in ["tpcb-like", "simple-update", "select-only"] {
         for mode in ["simple", "extended", "prepared"] {
             // No retries are needed: conflicting transactions wait for each other.
@@ -32,6 +33,7 @@ async fn the_sums_agree_after_all_scripts_in_all_modes() {
             assert!(out.contains("number of transactions actually processed: 80/80"), "{script} {mode}: {out}");
         }
     }
+
     let client = cluster.nodes()[1].connect().await.expect("a session");
     let sum = async |sql: &str| -> i64 { client.query_one(sql, &[]).await.expect(sql).get(0) };
     let history = sum("SELECT sum(delta) FROM pgbench_history").await;

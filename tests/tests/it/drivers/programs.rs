@@ -25,6 +25,7 @@ pub(super) fn stdout_of(output: Output) -> String {
 async fn a_person_in_psql() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
+
     let script = "CREATE TABLE people (id int PRIMARY KEY, name text, born date);
         INSERT INTO people VALUES (1, 'Ada', '1815-12-10'), (2, 'Grace', '1906-12-09'), (3, NULL, NULL);
         SELECT id, name, born FROM people ORDER BY id;
@@ -35,13 +36,16 @@ async fn a_person_in_psql() {
     let expected = "CREATE TABLE\nINSERT 0 3\nid|name|born\n1|Ada|1815-12-10\n2|Grace|1906-12-09\n3||\n(3 rows)\n\
                     UPDATE 1\ncount|max\n3|Nobody\n(1 row)\nDELETE 1\n";
     assert_eq!(out, expected);
+
     assert!(stdout_of(psql(node, &["-c", r"\dt"])).contains("people"));
     assert!(stdout_of(psql(node, &["-c", r"\l"])).contains("postgres"));
     psqls_questions(node);
+
     let copied = stdout_of(psql(node, &["-c", r"\copy people TO STDOUT"]));
     assert_eq!(copied, "1\tAda\t1815-12-10\n2\tGrace\t1906-12-09\n");
     let explained = stdout_of(psql(&cluster.nodes()[2], &["-c", "EXPLAIN SELECT * FROM people WHERE id = 1"]));
     assert!(explained.to_lowercase().contains("region"), "{explained}");
+
     let failed = psql(node, &["-v", "VERBOSITY=verbose", "-c", "SELECT nothing FROM people"]);
     let error = String::from_utf8_lossy(&failed.stderr).into_owned();
     assert!(error.contains("42703"), "the SQLSTATE: {error}");
@@ -72,6 +76,7 @@ fn foreign_keys(node: &Node) {
     let script = "CREATE TABLE pets (id int PRIMARY KEY, owner int REFERENCES people ON DELETE CASCADE,
         vet int CONSTRAINT vet REFERENCES people DEFERRABLE INITIALLY DEFERRED)";
     stdout_of(psql(node, &["-c", script]));
+
     let child = stdout_of(psql(node, &["-c", r"\d pets"]));
     let parent = stdout_of(psql(node, &["-c", r"\d people"]));
     for part in [
@@ -84,6 +89,7 @@ fn foreign_keys(node: &Node) {
     for part in ["Referenced by:", "TABLE \"pets\" CONSTRAINT \"vet\" FOREIGN KEY (vet) REFERENCES people(id)"] {
         assert!(parent.contains(part), "{part}:\n{parent}");
     }
+
     stdout_of(psql(node, &["-c", "DROP TABLE pets"]));
 }
 

@@ -22,6 +22,7 @@ async fn values_of_every_type_come_back() {
     let ddl = "CREATE TABLE v (id int8 PRIMARY KEY, small int2, i int4, r float4, d float8, t text, c varchar(10), \
                b bool, bin bytea, day date, at timestamp, tz timestamptz)";
     client.batch_execute(ddl).await.expect("a table");
+
     let day = "2026-11-23";
     let insert = client
         .prepare("INSERT INTO v VALUES ($1,$2,$3,$4,$5,$6,$7,$8,$9,$10::text::date,$11::text::timestamp,$12::text::timestamptz)")
@@ -34,6 +35,7 @@ async fn values_of_every_type_come_back() {
         .execute(&insert, &[&1i64, &2i16, &-3i32, &1.5f32, &-2.25f64, &"grün", &"kurz", &true, &bytes, &day, &at, &tz])
         .await;
     assert_eq!(inserted.expect("a row"), 1);
+
     let row = client
         .query_one("SELECT id, small, i, r, d, t, c, b, bin, day::text, at::text FROM v WHERE id = $1", &[&1i64])
         .await
@@ -43,6 +45,7 @@ async fn values_of_every_type_come_back() {
     assert_eq!((row.get::<_, &str>(5), row.get::<_, &str>(6), row.get::<_, bool>(7)), ("grün", "kurz", true));
     assert_eq!((row.get::<_, Vec<u8>>(8), row.get::<_, &str>(9)), (bytes, day));
     assert_eq!(row.get::<_, &str>(10), at);
+
     let nulls = client.query_one("SELECT NULL::int4, NULL::text", &[]).await.expect("a row");
     assert_eq!((nulls.get::<_, Option<i32>>(0), nulls.get::<_, Option<&str>>(1)), (None, None));
 }
@@ -51,13 +54,16 @@ async fn values_of_every_type_come_back() {
 async fn transactions_commit_and_roll_back() {
     let (cluster, mut client) = cluster_and_client().await;
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int)").await.expect("a table");
+
     let transaction = client.transaction().await.expect("begun");
     transaction.execute("INSERT INTO t VALUES ($1, $2)", &[&1, &10]).await.expect("a row");
     transaction.rollback().await.expect("rolled back");
+
     let transaction = client.transaction().await.expect("begun");
     transaction.execute("INSERT INTO t VALUES ($1, $2)", &[&2, &20]).await.expect("a row");
     assert_eq!(transaction.query("SELECT * FROM t", &[]).await.expect("own writes").len(), 1);
     transaction.commit().await.expect("committed");
+
     let elsewhere = cluster.nodes()[2].connect().await.expect("a session");
     let rows = elsewhere.query("SELECT a FROM t", &[]).await.expect("rows");
     assert_eq!(rows.iter().map(|r| r.get::<_, i32>(0)).collect::<Vec<_>>(), [2]);
@@ -75,15 +81,18 @@ async fn transactions_commit_and_roll_back() {
 async fn errors_carry_their_fields() {
     let (_cluster, client) = cluster_and_client().await;
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int NOT NULL)").await.expect("a table");
+
     let state = async |sql: &str| client.batch_execute(sql).await.expect_err(sql).code().cloned().expect("an SQLSTATE");
     assert_eq!(state("SELECT * FROM missing").await, SqlState::UNDEFINED_TABLE);
     assert_eq!(state("SELECT missing FROM t").await, SqlState::UNDEFINED_COLUMN);
     assert_eq!(state("SELEC").await, SqlState::SYNTAX_ERROR);
     assert_eq!(state("SELECT 1/0").await, SqlState::DIVISION_BY_ZERO);
     assert_eq!(state("INSERT INTO t VALUES (99999999999, 1)").await, SqlState::NUMERIC_VALUE_OUT_OF_RANGE);
+
     let error = client.batch_execute("INSERT INTO t VALUES (1, NULL)").await.expect_err("NOT NULL");
     let error = error.as_db_error().expect("from the server").clone();
     assert_eq!((error.code(), error.table(), error.column()), (&SqlState::NOT_NULL_VIOLATION, Some("t"), Some("b")));
+
     // As in PostgreSQL, an error's position counts from the start of the whole query string, not of the failing
     // statement.
     for (sql, at) in [
@@ -138,6 +147,7 @@ async fn a_sleep_lasts_and_is_cancelled() {
     let watch = wait::Stopwatch::start();
     client.batch_execute("SELECT pg_sleep(0.2)").await.expect("slept");
     assert!(watch.elapsed() >= Duration::from_millis(200));
+
     let cancel = client.cancel_token();
     let cancelling = async {
         loop {
@@ -190,6 +200,7 @@ async fn a_statement_is_cancelled() {
     let cancel = client.cancel_token();
     client.batch_execute("CREATE TABLE n (a int PRIMARY KEY)").await.expect("a table");
     client.batch_execute("INSERT INTO n SELECT * FROM generate_series(1, 1000)").await.expect("rows");
+
     // A join of 1000^4 rows, which will not finish before it is cancelled.
     let sleeping = client.batch_execute("SELECT count(*) FROM n a, n b, n c, n d WHERE a.a + b.a + c.a + d.a = 0");
     let cancelling = async {
@@ -203,6 +214,7 @@ async fn a_statement_is_cancelled() {
         () = cancelling => unreachable!("it goes on until the statement ends"),
     };
     assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED));
+
     // A cancel request still in flight may hit the next statement, as PostgreSQL's documentation warns.
     wait::until("the session goes on", Duration::from_secs(10), || async {
         Ok(client.batch_execute("SELECT 1").await?)

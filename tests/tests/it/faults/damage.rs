@@ -73,22 +73,26 @@ async fn a_lost_ledger_hides_no_cut_log() {
 async fn restart_with_a_cut_log(loses_ledger: bool) {
     let mut cluster = Cluster::start_ready(3).await;
     rows(&cluster.nodes()[0].connect().await.expect("a session"), "CREATE TABLE t (id int PRIMARY KEY)").await;
+
     assert!(cluster.terminate(1).success());
     insert(&cluster.nodes()[0], 0..5).await;
     let end = log_end(&cluster.nodes()[2]);
     insert(&cluster.nodes()[0], 5..50).await;
+
     cluster.kill_all(&[0, 2]);
     cut_log(&cluster.nodes()[2], end);
     if loses_ledger {
         fs::remove_file(cluster.nodes()[2].data_dir().join("SYNCED")).expect("our own file");
     }
 
-    [1, 2].into_iter().for_each(|index| cluster.start(index));
+    cluster.start(1);
+    cluster.start(2);
     wait::until("the node says why it waits", LIMIT, || async {
         ensure!(scrape(&cluster.nodes()[2]).await?["flaredb_store_damaged"] == 1.0);
         Ok(())
     })
     .await;
+
     cluster.start(0);
     wait_for_rebuild(&cluster.nodes()[2]).await;
     cluster.wait_ready().await;
@@ -99,11 +103,13 @@ async fn restart_with_a_cut_log(loses_ledger: bool) {
 async fn a_bad_block_is_read_from_another_replica() {
     let mut cluster = Cluster::launch_with(3, &["--scrub-rate", "0"], false);
     cluster.wait_ready().await;
+
     let fill = "CREATE TABLE t (id int PRIMARY KEY, pad text); \
         INSERT INTO t SELECT g, md5(g::text) || md5((-g)::text) FROM generate_series(1, 5000) g";
     rows(&cluster.nodes()[0].connect().await.expect("a session"), fill).await;
     let verify = || async { cluster.nodes()[0].ctl(&["region", "verify", "--all"]) };
     wait::until("all replicas have the rows", LIMIT, verify).await;
+
     // A restart turns the write-ahead log into SST files.
     assert!(cluster.terminate(2).success());
     cluster.start(2);
@@ -113,6 +119,7 @@ async fn a_bad_block_is_read_from_another_replica() {
         Ok(())
     })
     .await;
+
     assert!(cluster.terminate(2).success());
     let path = largest_file(&cluster.nodes()[2].data_dir().join("state"), "sst");
     let mut bytes = fs::read(&path).expect("the file");
@@ -138,6 +145,7 @@ async fn a_bad_block_is_read_from_another_replica() {
         Ok(())
     })
     .await;
+
     wait_for_rebuild(victim).await;
 }
 

@@ -188,12 +188,14 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
     };
     cluster.start(0);
     cluster.wait_ready().await;
+
     wait::until("PD is on the small disk", SETTLED_LIMIT, || async {
         let node = &cluster.nodes()[0];
         let id = store(&node.ctl(&["store", "list"])?, &node.address())?["id"].to_string();
         node.ctl(&["region", "transfer-leader", "1", &id]).map(drop)
     })
     .await;
+
     let scene = Fixture::begin(cluster, 0).await;
     disk.resize(400);
     let is_full = |scene: &Fixture| {
@@ -202,6 +204,7 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
     };
     let cluster = scene.end(is_full).await;
     assert!(cluster.nodes()[0].log().contains("THE DISK IS FULL"));
+
     disk.resize(8192);
     wait::until("it takes part again", SETTLED_LIMIT, || async {
         let node = &cluster.nodes()[0];

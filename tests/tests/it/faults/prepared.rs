@@ -48,11 +48,14 @@ async fn prepared_transactions_outlive_all_nodes() {
     for script in [SCHEMA, KEPT, UNDONE] {
         rows(&first, script).await;
     }
+
     cluster.kill(0);
     assert_prepared(&cluster, 1).await;
 
     cluster.kill_all(&[1, 2]);
-    (0..3).for_each(|index| cluster.start(index));
+    for index in 0..3 {
+        cluster.start(index);
+    }
     cluster.wait_ready().await;
     let client = assert_prepared(&cluster, 2).await;
     rows(&client, "COMMIT PREPARED 'kept'").await;

@@ -35,6 +35,7 @@ fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     let plan = text(&plan);
     let data = cluster.nodes()[0].data_dir().to_owned();
     let data = text(&data);
+
     let take = ["unsafe-recover", "survey", "--data-dir", data, "--out", survey];
     refused(&cluster.nodes()[0], &take, "in use by another flaredb process");
     cluster.kill(0);
@@ -52,6 +53,7 @@ fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     let apply = ["unsafe-recover", "apply", "--data-dir", data, "--plan", plan];
     node.ctl(&apply).expect("shows what it would do");
     assert!(!node.data_dir().join("UNSAFE-RECOVERY.txt").exists(), "nothing was changed");
+
     let yes = [&apply[..], &["--yes"]].concat();
     let done = node.ctl(&yes).expect("is carried out");
     // The plan may list only four regions, if the surviving node had not yet applied the test's region split. The
@@ -69,9 +71,11 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     let node = &cluster.nodes()[0];
     node.ctl(&["region", "split", "2", "--at-half"]).expect("splits");
     let ids = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there"));
+
     // Unsafe recovery may lose writes that the surviving node never received. Reading these rows through that node
     // shows that it has them, so they must remain.
     assert_eq!(rows(node).await.expect("reads"), 2_000);
+
     cluster.kill_all(&[1, 2]);
     for n in [1, 2] {
         fs::remove_dir_all(cluster.nodes()[n].data_dir()).expect("it burns");
@@ -80,12 +84,14 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     recover(&mut cluster, &format!("{},{}", ids[0], ids[1]), &ids[0].to_string());
     cluster.start(0);
     let node = &cluster.nodes()[0];
-    let found = wait::until("the survivor serves", ALONE_LIMIT, || rows(node)).await;
-    assert_eq!(found, 2_000);
+    let count = wait::until("the survivor serves", ALONE_LIMIT, || rows(node)).await;
+    assert_eq!(count, 2_000);
+
     let client = node.connect().await.expect("it serves");
     client.batch_execute("INSERT INTO filled VALUES (5000, 'after')").await.expect("writes");
     client.batch_execute("CREATE TABLE later (id int PRIMARY KEY)").await.expect("schema changes");
     assert!(node.log().contains("unsafe recovery was carried out here"));
+
     for id in ids {
         let output = node.ctl(&["store", "list"]).expect("a list");
         let row = output.as_array().and_then(|l| l.iter().find(|r| r["id"] == id).cloned());
@@ -132,10 +138,12 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     let place = cluster.dir().join("backups");
     let node = &cluster.nodes()[0];
     let lost = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there").to_string()).join(",");
+
     let client = node.connect().await.expect("it serves");
     cluster::rows(&client, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')").await;
     cluster::rows(&client, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
     cluster::rows(&client, "SELECT pg_replication_origin_create('upstream')").await;
+
     set_schedule(node, &place, &[]);
     // This also gives the first node's replicas the time to get everything so far.
     time_after_commits(node).await;
@@ -147,6 +155,7 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     })
     .await;
     let before = time_after_commits(node).await;
+
     cluster.kill_all(&[1, 2]);
     let survey = cluster.dir().join("survey");
     let plan = cluster.dir().join("plan");
@@ -162,11 +171,13 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     let node = &cluster.nodes()[0];
     let is_new = |status: &serde_json::Value| status["restorable_to"].as_str().is_some_and(|to| to > before.as_str());
     let status = status_when(node, "the new timeline is restorable", is_new).await;
+
     let client = node.connect().await.expect("it serves");
     cluster::rows(&client, "INSERT INTO t VALUES (3)").await;
     let after = time_after_commits(node).await;
     assert_eq!(restored_ids(node, &place, &before, "old").await, "{1,2}");
     assert_eq!(restored_ids(node, &place, &after, "new").await, "{1,3}");
+
     let gap = status["last_gap_at"].as_str().expect("the gap is shown");
     assert!(gap >= before.as_str(), "{status}");
     let in_gap = cluster::rows(&client, &format!("SELECT '{gap}'::timestamptz + '10ms'")).await;
@@ -176,6 +187,7 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     cluster::rows(&client, "SELECT pg_create_logical_replication_slot('later', 'pgoutput')").await;
     let slots = "SELECT slot_name, wal_status FROM pg_replication_slots ORDER BY 1";
     assert_eq!(cluster::rows(&client, slots).await, "feed|lost\nlater|reserved");
+
     let set_up = "SELECT pg_replication_origin_session_setup('upstream')";
     assert_eq!(refusal(&client, set_up).await, "55000");
     cluster::rows(&client, "SELECT pg_replication_origin_advance('upstream', '0/1')").await;

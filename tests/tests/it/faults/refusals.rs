@@ -96,6 +96,7 @@ async fn noise_on_every_port() {
     let node = &cluster.nodes()[0];
     let session = node.connect().await.expect("a session");
     session.batch_execute("CREATE TABLE t (a int PRIMARY KEY); INSERT INTO t VALUES (1)").await.expect("a row");
+
     let sql = format!("127.0.0.1:{}", node.sql_port());
     let mut noise = vec![0u8; 1 << 16];
     let mut state = 42u64;
@@ -105,6 +106,7 @@ async fn noise_on_every_port() {
     }
     let http2 = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &noise[..1000]].concat();
     let frames = [b"\xF2FLAREDB1", &noise[..1000]].concat();
+
     for port in [node.address(), node.http_address(), sql] {
         for bytes in [&noise[..1], &noise[..100], &noise[..], &http2, &frames, b"GET / HTTP/1.1\r\n\r\n"] {
             let mut socket = TcpStream::connect(&port).expect("the port is open");
@@ -112,6 +114,7 @@ async fn noise_on_every_port() {
             let _ = socket.write_all(bytes);
         }
     }
+
     wait::until("the node is well", Duration::from_secs(20), || async {
         assert!(!session.is_closed(), "the session beside the noise goes on");
         node.ctl(&["cluster", "status"])?;

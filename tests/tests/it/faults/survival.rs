@@ -188,11 +188,13 @@ async fn a_power_failure_of_all_loses_nothing_acknowledged() {
 async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     let cluster = Cluster::start_ready(3).await;
     create_table(&cluster).await;
+
     let victim = pd_leader(&cluster);
     let other = (pd_leader(&cluster) + 1) % 3;
     let paused = cluster.nodes()[victim].connect().await.expect("a session on the leader");
     let read = paused.prepare("SELECT count(*) FROM survival").await.expect("a statement");
     paused.query_one(&read, &[]).await.expect("a read before the pause");
+
     cluster.pause(victim);
     // This write needs a new Raft leader. Electing one takes so long that the paused leader's lease expires meanwhile.
     wait::until("a write through the others", FAIL_OVER_LIMIT, || async {
@@ -206,6 +208,7 @@ async fn a_paused_leader_reads_fresh_when_it_goes_on() {
         })
     })
     .await;
+
     cluster.resume(victim);
     let count: i64 = wait::until("a read of the node that went on", FAIL_OVER_LIMIT, || async {
         Ok(paused.query_one(&read, &[]).await?.get(0))

@@ -36,6 +36,7 @@ async fn a_record_that_rots_on_one_disk_is_named() {
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     let fill = "CREATE TABLE t (id int PRIMARY KEY, body text); INSERT INTO t SELECT g, 'x' FROM generate_series(1, 2000) AS s(g)";
     client.batch_execute(fill).await.expect("rows");
+
     let equal = |index: usize| {
         let all = cluster.nodes()[index].ctl(&["region", "verify", "--all"])?;
         let all = all.as_array().cloned().unwrap_or_default();
@@ -59,6 +60,7 @@ async fn a_record_that_rots_on_one_disk_is_named() {
     let key = rot(cluster.nodes()[2].data_dir());
     cluster.start(2);
     cluster.wait_ready().await;
+
     let region = cluster.nodes()[0].ctl(&["region", "show", "--key", &key]).expect("it is led");
     let region = region["id"].as_u64().expect("an id").to_string();
     let named = wait::until("the range is named", LIMIT, || async {
@@ -70,12 +72,14 @@ async fn a_record_that_rots_on_one_disk_is_named() {
         Ok(answer["differences"].clone())
     })
     .await;
+
     let named = named.as_array().cloned().unwrap_or_default();
     let range = named.first().and_then(|d| d.as_str()).expect("one difference");
     assert!(named.len() == 1 && range.contains(" differs from s") && range.contains("(table 1"), "{named:?}");
     let borders = range.split_once(" in ").and_then(|(_, r)| r.split_once(" .. ")).expect("two borders");
     let start = borders.0.split(' ').next().expect("a key");
     assert!(start <= key.as_str() && (borders.1 == "the end" || key.as_str() < borders.1), "{key} in {range}");
+
     wait::until("the slow pass shouts", LIMIT, || async {
         let logs: String = cluster.nodes().iter().map(|node| node.log()).collect();
         ensure!(logs.contains("REPLICAS OF A REGION DIFFER"), "not yet");
