@@ -224,14 +224,15 @@ impl Backends {
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
     ) -> Arc<Backend> {
-        let mut all = self.by_pid.lock();
+        let mut backends = self.by_pid.lock();
         let pid = loop {
             let number = self.next_pid.fetch_add(1, Ordering::Relaxed) & ((1 << NUMBER_BITS) - 1);
             let pid = ((store & STORE_MASK) as u32) << NUMBER_BITS | number;
-            if pid != 0 && !all.contains_key(&pid) {
+            if pid != 0 && !backends.contains_key(&pid) {
                 break pid;
             }
         };
+
         let backend = Arc::new(Backend {
             pid,
             user: startup.user.clone(),
@@ -259,7 +260,8 @@ impl Backends {
                 ..Activity::default()
             }),
         });
-        all.insert(pid, Arc::clone(&backend));
+
+        backends.insert(pid, Arc::clone(&backend));
         backend
     }
 
@@ -285,6 +287,7 @@ impl Backends {
             let is_running = activity.state == SessionState::Active && activity.query_started_us <= time_us;
             activity.log_lock_waits_after.filter(|_| is_running)
         };
+
         self.by_pid
             .lock()
             .values()
@@ -321,6 +324,7 @@ impl Backends {
         if !signal.secret.is_empty() && backend.cancel_key.get() != Some(&signal.secret) {
             return false;
         }
+
         if signal.terminate {
             backend.cancel.terminate(SqlError::terminated())
         } else {
@@ -381,6 +385,7 @@ impl Backend {
         if let Some(name) = database::own(self.database.id, &notification.channel) {
             notification.channel = name.to_owned();
         }
+
         let mut inbox = self.inbox.0.lock();
         inbox.bytes += notification.channel.len() + notification.payload.len() + size_of::<Notification>();
         if inbox.bytes > MAX_INBOX_BYTES {
@@ -389,6 +394,7 @@ impl Backend {
             self.cancel.terminate(SqlError::new(SqlState::OUT_OF_MEMORY, message).fatal());
             return;
         }
+
         inbox.notifications.push(notification);
         self.inbox.1.notify_one();
     }
@@ -432,12 +438,15 @@ impl Backend {
     pub fn runs(&self, query: &str, now_us: u64, log_lock_waits_after: Option<Duration>) {
         let mut activity = self.activity.lock();
         activity.log_lock_waits_after = log_lock_waits_after;
+
         activity.full_query.clear();
         activity.full_query.shrink_to(MAX_QUERY_BYTES);
         activity.full_query.push_str(query);
+
         activity.query.clear();
         let redacted = pg::without_passwords(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
         activity.query.extend_from_slice(redacted.as_bytes());
+
         activity.query_started_us = now_us;
         activity.set_state(SessionState::Active, now_us);
     }
@@ -488,11 +497,13 @@ impl Backend {
     pub(crate) fn flush_session_times(&self, counters: &Counters, now_us: u64) {
         let mut activity = self.activity.lock();
         activity.add_state_time(now_us);
+
         let since_us = now_us.max(activity.pending_times.since_us);
         let times = std::mem::replace(
             &mut activity.pending_times,
             PendingSessionTimes { since_us, ..PendingSessionTimes::default() },
         );
+
         let database = catalog::oids::database(self.database.id);
         counters.add(Counter::SessionMicros, database, since_us - times.since_us);
         counters.add(Counter::ActiveMicros, database, times.active_us);

@@ -63,12 +63,14 @@ pub(crate) async fn is_any_active(client: &Client) -> SqlResult<bool> {
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let renewed = Timestamp(u64::from_be_bytes(number(&value, "a backup's hold")?));
-            if Duration::from_millis(txn.start_ts().physical_ms().saturating_sub(renewed.physical_ms())) < TERM {
+            let age = Duration::from_millis(txn.start_ts().physical_ms().saturating_sub(renewed.physical_ms()));
+            if age < TERM {
                 return Ok(true);
             }
             txn.delete(key)?;
         }
     }
+
     commit(&txn).await?;
     Ok(false)
 }

@@ -68,6 +68,7 @@ impl StatementGuard {
                     None => std::future::pending().await,
                 }
             };
+
             let mut work = pin!(work);
             let work = std::future::poll_fn(|context| {
                 cancel.check()?;
@@ -76,11 +77,13 @@ impl StatementGuard {
                     wait = None;
                 }
                 cancel.memory().check(0)?;
+
                 let before = ThreadUsage::now();
                 let polled = work.as_mut().poll(context);
                 cancel.memory().add_poll(before);
                 polled
             });
+
             tokio::select! {
                 biased;
                 // Polled first, so that work that is ready at once never registers a waker for interrupts.
@@ -116,10 +119,12 @@ impl StatementGuard {
         if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
             return Err(statement_timeout_error());
         }
+
         if thread::is_slice_over() {
             let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
             self.block_on(thread::next_slice())?;
         }
+
         let account = self.cancel.memory();
         let more = more.saturating_add(account.add_thread());
         if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
@@ -207,6 +212,7 @@ impl CancelToken {
                 let (sender, stopped) = oneshot::channel::<()>();
                 let expired = config.clock.sleep(timeout);
                 *timer = Some(sender);
+
                 let cancel = self.clone();
                 config.spawn.spawn(Box::pin(async move {
                     if let Either::Right(_) = select(stopped, expired).await {

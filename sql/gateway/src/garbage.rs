@@ -139,11 +139,16 @@ impl Gateway {
     pub fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
-        let published: Vec<Garbage> =
-            storage.chain(indexes).filter(|id| self.garbage().unpublished.remove(id)).collect();
+        let mut published = Vec::new();
+        for id in storage.chain(indexes) {
+            if self.garbage().unpublished.remove(&id) {
+                published.push(id);
+            }
+        }
         if published.is_empty() {
             return;
         }
+
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
@@ -166,6 +171,7 @@ impl Gateway {
         if storage_ids.is_empty() {
             return;
         }
+
         let gateway = Arc::downgrade(self);
         let GatewayConfig { client, clock, .. } = self.config().clone();
         let collect = async move {
@@ -173,6 +179,7 @@ impl Gateway {
             while gateway.strong_count() > 0 && has_older_snapshot(&client, &mut horizon).await.unwrap_or(true) {
                 clock.sleep(RETRY_PAUSE).await;
             }
+
             if let Some(gateway) = gateway.upgrade() {
                 gateway.collect(storage_ids);
             }
@@ -216,6 +223,7 @@ impl Gateway {
         let GatewayConfig { client, pd, clock, .. } = self.config();
         let owners: BTreeSet<u64> =
             garbage::notes(&client.begin().await?).await?.iter().map(|note| note.owner).collect();
+
         let mut gone = BTreeSet::new();
         for owner in owners {
             if owner != self.id() && !pd.gateway_alive(owner).await? {
@@ -225,9 +233,11 @@ impl Gateway {
         if gone.is_empty() {
             return Ok(None);
         }
+
         // A dead node may have committed a DROP without publishing it. Publish the newest catalog version first, so
         // that no node still uses the data.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
+
         let dropped = client.timestamp().await?;
         clock.sleep(AGE).await;
         Ok(Some((gone, dropped)))
@@ -244,11 +254,13 @@ mod tests {
         let mut queue = GarbageQueue::default();
         assert!(!queue.push(Vec::new(), at(1), Timestamp(1)));
         assert_eq!((0..400).filter(|id| queue.push(vec![Garbage::Storage(*id)], at(1), Timestamp(1))).count(), 1);
+
         assert!(!queue.push(vec![Garbage::Index(1, 2)], at(5), Timestamp(5)));
         assert_eq!([0, 1, 1, 1].map(|now| queue.take_due(at(now)).0.len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
         assert_eq!(queue.next_due(), Some(at(5)));
         assert_eq!(queue.take_due(at(5)), (vec![Garbage::Index(1, 2)], Timestamp(5)));
         assert_eq!(queue.next_due(), None);
+
         assert!(queue.push(vec![Garbage::Storage(7)], at(9), Timestamp(9)), "the worker has ended");
     }
 }

@@ -169,6 +169,7 @@ impl Gateway {
         let channels = Channels::new(config.clone());
         let started_us = config.clock.wall_us();
         let counters = Arc::<Counters>::default();
+
         Arc::new(Gateway {
             statistics: Arc::new(Statistics::new(
                 config.client.clone(),
@@ -198,11 +199,13 @@ impl Gateway {
         Box::pin(async move {
             let id = self.config.pd.alloc_ids(1).await?;
             store::bootstrap(&self.config.client).await?;
+
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
             let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);
             if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
+
             let watched = Arc::clone(&catalog);
             let backends = Arc::clone(&self.backends);
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
@@ -281,6 +284,7 @@ impl Gateway {
             let message = "the database system is not accepting connections";
             SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
         };
+
         catalog.held().await.map_err(refused)?;
         let proof =
             login::required_credential(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
@@ -359,6 +363,7 @@ impl Gateway {
                 self.injected_bug,
             )
         };
+
         self.backends.register(store, startup, sequences, self.now_us(), advisory)
     }
 
@@ -509,7 +514,8 @@ impl Gateway {
     pub async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
         let deadline = clock.now() + PUBLISH_PATIENCE;
-        let before = self.known_catalog();
+        let old_catalog = self.known_catalog();
+
         loop {
             match self.config.pd.publish_catalog(version, entry.clone()).await {
                 Ok(()) => break,
@@ -520,10 +526,11 @@ impl Gateway {
                 }
             }
         }
+
         if let Some(catalog) = self.catalog.get() {
             catalog.reached(version).await;
         }
-        self.announce_placement(&before).boxed().await;
+        self.announce_placement(&old_catalog).boxed().await;
         Ok(())
     }
 
@@ -533,6 +540,7 @@ impl Gateway {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
+
         let gateway_id = self.id();
         // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
         let uses = if session.gateway == gateway_id {
@@ -578,10 +586,9 @@ impl kv::GatewayService for Gateway {
             Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
                 self.backends.flush_session_times(self.counters(), self.now_us());
                 let only = Some(request.reset_oid).filter(|oid| *oid != 0);
-                self.catalog
-                    .get()
-                    .into_iter()
-                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id), only, self.now_us()));
+                if let Some(catalog) = self.catalog.get() {
+                    self.counters().reset(&catalog.of(request.database_id), only, self.now_us());
+                }
                 GatewayResponse::default()
             }
             Some(Body::Counters(_)) => {

@@ -81,11 +81,13 @@ pub fn decode(mut record: Bytes) -> Option<Notification> {
     if record.len() < 6 || record.get_u8() != VERSION {
         return None;
     }
+
     let pid = record.get_u32();
     let length = usize::from(record.get_u8());
     if record.len() < length {
         return None;
     }
+
     let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).ok();
     Some(Notification { pid, channel: text(record.split_to(length))?, payload: text(record)? })
 }
@@ -118,16 +120,20 @@ impl PendingNotifications {
     /// 53400 if too many are pending.
     pub fn notify(&mut self, channel: &str, payload: &str) -> SqlResult<()> {
         let bad = |message: &str| Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        match () {
-            () if channel.is_empty() => return bad("channel name cannot be empty"),
-            () if channel.len() > MAX_CHANNEL => return bad("channel name too long"),
-            () if payload.len() > MAX_PAYLOAD => return bad("payload string too long"),
-            () if self.notifications.len() >= MAX_PENDING => {
-                let message = format!("a transaction sends at most {MAX_PENDING} notifications");
-                return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
-            }
-            () => {}
+        if channel.is_empty() {
+            return bad("channel name cannot be empty");
         }
+        if channel.len() > MAX_CHANNEL {
+            return bad("channel name too long");
+        }
+        if payload.len() > MAX_PAYLOAD {
+            return bad("payload string too long");
+        }
+        if self.notifications.len() >= MAX_PENDING {
+            let message = format!("a transaction sends at most {MAX_PENDING} notifications");
+            return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+
         let notification = (channel.to_owned(), payload.to_owned());
         if self.distinct.insert(notification.clone()) {
             self.notifications.push(notification);
@@ -185,13 +191,16 @@ mod tests {
         let mut pending = PendingNotifications::default();
         pending.notify("a", "").unwrap();
         let place = pending.place();
+
         pending.notify("a", "").unwrap();
         pending.notify("b", "1").unwrap();
         pending.change(Change::Listen("a".into()));
         pending.roll_back_to(place);
+
         pending.notify("b", "1").unwrap();
         assert_eq!(pending.take(), (vec![("a".into(), String::new()), ("b".into(), "1".into())], Vec::new()));
         assert!(!pending.has_notifications());
+
         for (channel, payload) in [("", ""), (&"c".repeat(64), ""), ("c", &"p".repeat(8000))] {
             assert!(pending.notify(channel, payload).is_err());
         }

@@ -49,9 +49,11 @@ fn decode_counter(value: Option<Bytes>) -> SqlResult<u64> {
 
 /// Writes a session's notifications in its transaction, just before the commit. Returns the number of the last one.
 pub async fn write(txn: &Txn, backend: &Backend, notifications: Vec<(String, String)>) -> SqlResult<u64> {
+    // The counter stays locked until the commit, so that notifications are numbered in commit order.
     let label = Bytes::from_static(b"NOTIFY");
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label };
     let locked = txn.lock_rows(&[newest_key()], &lock).await?;
+
     let mut newest = decode_counter(locked.into_iter().next().and_then(|row| row.value))?;
     for (channel, payload) in notifications {
         newest += 1;
@@ -100,9 +102,11 @@ impl Channels {
 
     async fn listen(self: &Arc<Self>, backend: &Arc<Backend>, channel: String) -> SqlResult<()> {
         let newest = decode_counter(self.config.client.get_latest(&newest_key()).await?)?;
+
         let mut state = self.state.lock();
         let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
         listener.1.insert(channel);
+
         // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
         // to stop in the meantime.
         if self.last_delivered.borrow().is_none() {
@@ -144,10 +148,13 @@ impl Channels {
             }
         };
         self.config.spawn.spawn(poke.boxed());
+
         self.schedule_deletion(first, last);
         if !self.state.lock().listeners.is_empty() {
-            let mut seen = self.last_delivered.subscribe();
-            let delivered = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
+            let mut last_delivered = self.last_delivered.subscribe();
+            let delivered = last_delivered
+                .wait_for(|last_delivered| last_delivered.is_none_or(|last_delivered| last_delivered >= last))
+                .map(|_| ());
             select(std::pin::pin!(delivered), self.config.clock.sleep(OWN_PATIENCE)).await;
         }
     }
@@ -178,6 +185,7 @@ impl Channels {
     async fn deliver_while_listened(&self) {
         loop {
             select(std::pin::pin!(self.delivery_signal.notified()), self.config.clock.sleep(ASK_EVERY)).await;
+
             let position = {
                 let state = self.state.lock();
                 if state.listeners.is_empty() {
@@ -186,11 +194,12 @@ impl Channels {
                 }
                 self.last_delivered.borrow().unwrap_or_default()
             };
+
             match self.notifications_after(position).await {
                 Ok(None) => {}
-                Ok(Some(news)) => {
-                    let last = position + news.len() as u64;
-                    self.deliver_to_listeners(&news);
+                Ok(Some(notifications)) => {
+                    let last = position + notifications.len() as u64;
+                    self.deliver_to_listeners(&notifications);
                     self.last_delivered.send_replace(Some(last));
                 }
                 Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.terminate_listeners(&error),
@@ -206,22 +215,25 @@ impl Channels {
         if decode_counter(client.get_latest(&newest_key()).await?)? == position {
             return Ok(None);
         }
+
         let txn = client.begin().await?;
         let newest = decode_counter(txn.get(&newest_key()).await?)?;
         let mut scan = txn.scan(ScanOptions { range: sent_after(position), ..ScanOptions::default() });
-        let mut news = Vec::new();
+
+        let mut notifications = Vec::new();
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {
-                if number_of(&key) != Some(position + news.len() as u64 + 1) {
+                if number_of(&key) != Some(position + notifications.len() as u64 + 1) {
                     return Err(lost_notifications_error());
                 }
-                news.push(decode(value).ok_or_else(corrupt_record_error)?);
+                notifications.push(decode(value).ok_or_else(corrupt_record_error)?);
             }
         }
-        if position + (news.len() as u64) < newest {
+
+        if position + (notifications.len() as u64) < newest {
             return Err(lost_notifications_error());
         }
-        Ok(Some(news))
+        Ok(Some(notifications))
     }
 
     fn deliver_to_listeners(&self, news: &[Notification]) {

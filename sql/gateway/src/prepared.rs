@@ -80,10 +80,12 @@ impl PreparedTransactions<'_> {
     ) -> BoxFuture<'a, Result<(), PrepareError>> {
         Box::pin(async move {
             self.lock_name(txn, &record).await.inspect_err(|_| txn.rollback())?;
+
             let writes = txn.is_serializable().then(|| txn.written_ranges());
             let lapses = self.catalog.lapses();
             let preparing = txn.begin_prepare(record.name_key()).await.map_err(PrepareError::Write)?;
             record.set_txn(preparing.prepared());
+
             let prepared = async {
                 if let Some(writes) = writes.filter(|writes| !writes.is_empty()) {
                     check_writes(&self.live(&|other: &PreparedRecord| other.protects_reads).await?, &writes)?;
@@ -92,6 +94,7 @@ impl PreparedTransactions<'_> {
                 self.take_over(&preparing, &record, lapses).await
             };
             let Err(error) = prepared.await else { return Ok(()) };
+
             let client = &self.config.client;
             match client.decide_prepared(preparing.prepared(), false).await {
                 Ok(outcome) => {
@@ -123,18 +126,22 @@ impl PreparedTransactions<'_> {
     async fn insert(&self, record: &mut PreparedRecord, bound: CommitBound, limit: u32) -> SqlResult<()> {
         for _ in 0..SLOT_ATTEMPTS {
             let txn = self.config.client.begin().await?;
-            let taken = Vec::from_iter(prepared::read(&txn).await?.into_iter().map(|other| other.slot));
-            if taken.len() >= limit as usize {
+            let used_slots = Vec::from_iter(prepared::read(&txn).await?.into_iter().map(|other| other.slot));
+            if used_slots.len() >= limit as usize {
                 if self.live(&|_: &PreparedRecord| true).await?.len() >= limit as usize {
                     break;
                 }
                 continue;
             }
-            let free = Vec::from_iter((0..limit).filter(|slot| taken.binary_search(slot).is_err()).take(SLOT_CHOICES));
-            record.slot = free[(txn.start_ts().physical_ms() + txn.start_ts().logical()) as usize % free.len()];
+
+            let free_slots =
+                Vec::from_iter((0..limit).filter(|slot| used_slots.binary_search(slot).is_err()).take(SLOT_CHOICES));
+            record.slot =
+                free_slots[(txn.start_ts().physical_ms() + txn.start_ts().logical()) as usize % free_slots.len()];
             txn.insert(record.key(), record.to_stored())?;
-            match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(bound.clone()) }).await
-            {
+
+            let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(bound.clone()) };
+            match txn.commit(options).await {
                 Err(kv::Error::AlreadyExists { .. } | kv::Error::Conflict { .. } | kv::Error::Aborted) => {}
                 committed => return Ok(committed.map(drop)?),
             }
@@ -172,6 +179,7 @@ impl PreparedTransactions<'_> {
                 if record.gid != gid {
                     continue;
                 }
+
                 let queue = self.config.client.begin().await?;
                 let finished = self.finish_in_turn(&queue, &record, commits, authorize).await;
                 queue.rollback();
@@ -179,6 +187,7 @@ impl PreparedTransactions<'_> {
                     return Ok(record);
                 }
             }
+
             let message = format!("prepared transaction with identifier \"{gid}\" does not exist");
             Err(SqlError::new(SqlState("42704"), message))
         })
@@ -201,6 +210,7 @@ impl PreparedTransactions<'_> {
             }
             locked => drop(locked?),
         }
+
         let (outcome, is_own) = match client.prepared_state(&txn).await? {
             PreparedState::Preparing => return Ok(false),
             PreparedState::Ended(outcome) => (outcome, false),
@@ -210,6 +220,7 @@ impl PreparedTransactions<'_> {
                 (outcome, outcome.is_some() == commits)
             }
         };
+
         self.try_clean_up(record, outcome).await;
         Ok(is_own)
     }
@@ -237,6 +248,7 @@ impl PreparedTransactions<'_> {
             let writes = txn.written_ranges();
             txn.keep_commit_order();
             txn.spill().await.map_err(PrepareError::Write)?;
+
             let others = self.live(&|other: &PreparedRecord| other.protects_reads).await?;
             if others.is_empty() {
                 locks.remove_stale_barriers(PREPARED_TRANSACTIONS, true).await?;

@@ -25,17 +25,19 @@ impl SeenCatalogs {
         if *catalog.searched() == searched {
             return Arc::clone(catalog);
         }
+
         if catalog.private || !searched.snapshot_partitions.is_empty() {
-            let mut seen = catalog.seen_from(searched);
-            seen.private = true;
-            return Arc::new(seen);
+            let mut view = catalog.seen_from(searched);
+            view.private = true;
+            return Arc::new(view);
         }
+
         if let Some(cached) = self.0.lock().get(&searched).filter(|cached| cached.version == catalog.version) {
             return Arc::clone(cached);
         }
-        let seen = Arc::new(catalog.seen_from(searched.clone()));
-        self.0.lock().push(searched, Arc::clone(&seen));
-        seen
+        let view = Arc::new(catalog.seen_from(searched.clone()));
+        self.0.lock().push(searched, Arc::clone(&view));
+        view
     }
 
     /// Evicts the snapshots of the databases for whose id `is_dropped` holds.

@@ -14,5 +14,7 @@ pub fn duration(value: &str) -> Option<u64> {
         "d" => 86_400_000.0,
         _ => return None,
     };
-    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
+
+    let ms = (number * unit).round_ties_even();
+    (ms <= f64::from(i32::MAX)).then_some(ms as u64)
 }

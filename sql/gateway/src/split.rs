@@ -20,14 +20,15 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Asks PD to split regions at `keys`, and waits until the splits are done. Fails with 55000 if PD keeps refusing.
 pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
-    let mut trouble = String::new();
+    let mut failure = String::new();
     let mut pause = LOOK_AFTER;
     for _ in 0..ATTEMPTS {
-        if !trouble.is_empty() {
+        if !failure.is_empty() {
             config.clock.sleep(pause).await;
             pause = ATTEMPT_PAUSE.min(pause * 2);
-            trouble.clear();
+            failure.clear();
         }
+
         match config.pd.split_at(keys.clone()).await {
             Ok(operators) if operators.is_empty() => {
                 // EXPLAIN sends no request that would correct the region cache.
@@ -36,14 +37,17 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
             }
             Ok(operators) => {
                 for id in operators {
-                    await_operator(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
+                    if let Some(reason) = await_operator(&config, id).await? {
+                        failure = reason;
+                    }
                 }
             }
-            Err(kv::PdError::Refused(reason)) => trouble = reason,
+            Err(kv::PdError::Refused(reason)) => failure = reason,
             Err(error) => return Err(error.into()),
         }
     }
-    let message = format!("the regions could not be split: {trouble}");
+
+    let message = format!("the regions could not be split: {failure}");
     Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail("Some of the borders may be there; the statement can be repeated."))
 }

@@ -66,6 +66,7 @@ impl Statements {
         let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
         let query_id = hasher.finish().cast_signed();
+
         let ms = time.as_secs_f64() * 1000.0;
         let run = StatementStatus {
             calls: 1,
@@ -76,6 +77,7 @@ impl Statements {
             max_ms: ms,
             ..StatementStatus::default()
         };
+
         let new = || {
             let query = pg::without_passwords(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
             let search_path = search_path[..search_path.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
@@ -99,12 +101,17 @@ impl Statements {
                 && [0, *database].contains(&request.database_oid)
                 && [0, *query].contains(&request.query_id)
         };
+
         let mut all = self.by_key.lock();
         let named = all.iter().filter(|(key, _)| is_named(key));
         if !request.reset {
             return named.map(|(_, status)| status.clone()).collect();
         }
-        Vec::from_iter(named.map(|(key, _)| *key)).iter().for_each(|key| drop(all.pop(key)));
+
+        let keys = Vec::from_iter(named.map(|(key, _)| *key));
+        for key in &keys {
+            all.pop(key);
+        }
         Vec::new()
     }
 }
@@ -128,6 +135,7 @@ fn merge(status: &mut StatementStatus, more: &StatementStatus) {
     let distance = more.mean_ms - status.mean_ms;
     status.squares += more.squares + distance * distance * before * added / (before + added);
     status.mean_ms += distance * added / (before + added);
+
     status.min_ms = status.min_ms.min(more.min_ms);
     status.max_ms = status.max_ms.max(more.max_ms);
     status.calls = status.calls + more.calls;
@@ -151,11 +159,16 @@ mod tests {
                 2,
             );
         }
+
         let of_role = |role_oid, reset| statements.answer(&StatementsRequest { role_oid, reset, ..Default::default() });
-        let [found] = &of_role(10, false)[..] else { panic!("one statement") };
-        assert_eq!((found.query.as_str(), found.calls, found.rows), ("SELECT $1, $2", 3, 9));
-        assert_eq!([found.min_ms, found.mean_ms, found.max_ms, found.squares].map(f64::round), [2.0, 5.0, 9.0, 26.0]);
-        assert_eq!(found.sequential_round_trips, 6);
+        let [status] = &of_role(10, false)[..] else { panic!("one statement") };
+        assert_eq!((status.query.as_str(), status.calls, status.rows), ("SELECT $1, $2", 3, 9));
+        assert_eq!(
+            [status.min_ms, status.mean_ms, status.max_ms, status.squares].map(f64::round),
+            [2.0, 5.0, 9.0, 26.0]
+        );
+        assert_eq!(status.sequential_round_trips, 6);
+
         of_role(10, true);
         assert_eq!(Vec::from_iter(of_role(0, false).iter().map(|left| left.role_oid)), [11]);
     }

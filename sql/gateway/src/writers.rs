@@ -38,17 +38,18 @@ struct PendingWriters {
 impl PendingWriters {
     /// Records the transactions that currently write the table on a gateway. Only those in the gateway's first answer
     /// are waited for; later ones are ignored.
-    fn record_answer(&mut self, gateway: u64, now: BTreeSet<Writer>) {
-        let Some(there) = self.open_by_gateway.get_mut(&gateway) else {
-            self.open_by_gateway.insert(gateway, now);
+    fn record_answer(&mut self, gateway: u64, current: BTreeSet<Writer>) {
+        let Some(awaited) = self.open_by_gateway.get_mut(&gateway) else {
+            self.open_by_gateway.insert(gateway, current);
             return;
         };
+
         // A transaction that was first reported without a start timestamp (0) may have one by now, so match it by its
         // session's process id.
-        let is_present = |(pid, _): &Writer| there.contains(&(*pid, 0));
-        let still: BTreeSet<Writer> =
-            now.iter().filter(|writer| there.contains(writer) || is_present(writer)).copied().collect();
-        *there = still;
+        let is_present = |(pid, _): &Writer| awaited.contains(&(*pid, 0));
+        let still_open: BTreeSet<Writer> =
+            current.iter().filter(|writer| awaited.contains(writer) || is_present(writer)).copied().collect();
+        *awaited = still_open;
     }
 
     /// Returns whether the wait is over: every gateway in `live` has answered, and all writers it reported have ended.
@@ -87,18 +88,21 @@ impl Gateway {
         (pid, waiter): (u32, Option<&Txn>),
         request: &TableLockRequest,
     ) -> SqlResult<()> {
-        let all = self.known_catalog();
-        self.config().pd.publish_catalog(all.version, Bytes::new()).await?;
+        let catalog = self.known_catalog();
+        self.config().pd.publish_catalog(catalog.version, Bytes::new()).await?;
+
         if let Some(waiter) = waiter {
             waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         }
-        let database_catalog = all.of_database(database);
+
+        let database_catalog = catalog.of_database(database);
         let writes = |used: &TableUse| {
             let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
             // An uncommitted table may belong to any database.
-            is_writer && used.pid != pid && (database_catalog.has(used.table) || !all.has(used.table))
+            is_writer && used.pid != pid && (database_catalog.has(used.table) || !catalog.has(used.table))
         };
         self.wait_for_holders(writes, waiter, NO_TABLE, request).await?;
+
         // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
         if let Some(waiter) = waiter {
             waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
@@ -130,6 +134,7 @@ impl Gateway {
         let until = request.deadline(&**clock);
         let mut writers = PendingWriters::default();
         let mut pause = FIRST_PAUSE;
+
         loop {
             // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
             // not be waited for, because it starts with the newest catalog.
@@ -144,6 +149,7 @@ impl Gateway {
                     uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect(),
                 );
             }
+
             if writers.have_all_ended(&live) {
                 // Some of them may have ended by PREPARE TRANSACTION.
                 let prepared = self.prepared()?;
@@ -152,6 +158,7 @@ impl Gateway {
             if until.is_some_and(|until| clock.now() >= until) {
                 return Err(kv::Error::LockTimeout.into());
             }
+
             let in_the_way = writers.transactions();
             let behind = async {
                 match waiter.filter(|_| !in_the_way.is_empty()) {
@@ -176,10 +183,12 @@ mod tests {
         let mut writers = PendingWriters::default();
         writers.record_answer(1, BTreeSet::from([(7, 100), (8, 0)]));
         assert!(!writers.have_all_ended(&[1, 2]));
+
         // Session 8 has got its start timestamp and is still awaited. Session 9 began later and is ignored.
         writers.record_answer(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
         writers.record_answer(2, BTreeSet::new());
         assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
+
         // The awaited transactions of sessions 7 and 8 have ended. The new transaction of session 7 is ignored.
         writers.record_answer(1, BTreeSet::from([(7, 400), (9, 300)]));
         assert!(writers.have_all_ended(&[1, 2]) && writers.have_all_ended(&[1]) && !writers.have_all_ended(&[1, 3]));

@@ -184,9 +184,11 @@ mod tests {
         held_locks.add(A, false, Scope::Session);
         held_locks.add(A, true, Scope::Transaction);
         assert!(held_locks.covers(A, false) && held_locks.covers(A, true) && !held_locks.covers(B, true));
+
         assert_eq!(held_locks.remove(A, true), None, "it is the transaction's");
         assert_eq!((held_locks.remove(A, false), held_locks.remove(A, false)), (Some(false), Some(true)));
         assert_eq!(held_locks.remove(A, false), None);
+
         assert_eq!(held_locks.end_since(0), [A]);
         assert!(held_locks.is_empty());
     }
@@ -198,8 +200,10 @@ mod tests {
         let place = held_locks.place();
         held_locks.add(A, true, Scope::Transaction);
         held_locks.add(B, false, Scope::Transaction);
+
         assert_eq!(held_locks.end_since(place), [B]);
         assert!(held_locks.holds(A) && !held_locks.covers(A, false));
+
         held_locks.add(B, false, Scope::Session);
         assert_eq!(held_locks.end_session(), [B]);
         assert_eq!(held_locks.end_since(0), [A]);
@@ -211,11 +215,14 @@ mod tests {
             Holder { session: SessionRef { gateway: 1, pid: 2, store: 4 }, shared: true },
             Holder { session: SessionRef { gateway: u64::MAX, pid: 3, store: 5 }, shared: false },
         ];
+
         assert_eq!(decode(encode(&holders)).as_deref(), Some(&holders[..]));
         assert_eq!(decode(encode(&[])), Some(Vec::new()));
+
         for damaged in [&b""[..], b"\x02", b"\x01x"] {
             assert_eq!(decode(Bytes::copy_from_slice(damaged)), None);
         }
+
         assert!(holders[0].excludes(&holders[1]) && !holders[0].excludes(&holders[0]));
     }
 }

@@ -185,6 +185,7 @@ impl SessionAdvisoryLocks {
     pub async fn take(self: &Arc<Self>, request: AdvisoryRequest) -> SqlResult<bool> {
         let AdvisoryRequest { name, shared, scope, wait, .. } = request;
         self.freed().await;
+
         let lapses = self.catalog.lapses();
         let (mode, on_locked) = {
             let mut state = self.state.lock();
@@ -196,6 +197,7 @@ impl SessionAdvisoryLocks {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("A session has at most {MAX_LOCKS} advisory locks; unlock some first.")));
             }
+
             let mode = if shared { RowLockMode::Share } else { RowLockMode::Update };
             let on_locked = match (wait, state.lock_timeout) {
                 (false, _) => OnLocked::Refuse,
@@ -204,22 +206,20 @@ impl SessionAdvisoryLocks {
             };
             (mode, on_locked)
         };
-        let owner = self.begin_request().await?;
-        let _taking = AcquireGuard { advisory: self, name, shared };
-        match owner
-            .lock_rows(
-                &[name.queue(self.namespace)],
-                &RowLock { mode, on_locked, absent: true, label: request.label.clone() },
-            )
-            .await
-        {
+
+        let helper_txn = self.begin_request().await?;
+        let _acquire_guard = AcquireGuard { advisory: self, name, shared };
+        let row_lock = RowLock { mode, on_locked, absent: true, label: request.label.clone() };
+        match helper_txn.lock_rows(&[name.queue(self.namespace)], &row_lock).await {
             Ok(_) => {}
             Err(kv::Error::RowLocked { .. }) if !wait => return Ok(false),
             Err(error) => return Err(error.into()),
         }
+
         if !self.add_holder(&request).await? {
             return Ok(false);
         }
+
         let mut state = self.state.lock();
         if state.held_locks.is_empty() {
             state.lease_expirations = lapses;
@@ -278,17 +278,18 @@ impl SessionAdvisoryLocks {
     /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
     /// and begins that transaction if necessary.
     async fn begin_request(&self) -> SqlResult<Txn> {
-        let known_owner = self.state.lock().helper_txn.clone();
-        let begun = match known_owner {
-            Some(owner) => owner,
+        let existing_txn = self.state.lock().helper_txn.clone();
+        let txn = match existing_txn {
+            Some(helper_txn) => helper_txn,
             None => self.config.client.begin().await?,
         };
+
         let mut state = self.state.lock();
         state.pending_requests += 1;
-        let owner = state.helper_txn.get_or_insert(begun);
-        owner.pair_with(&self.paired_txns.sql_txn);
-        self.paired_txns.helper_txn.set(owner.start_ts());
-        Ok(owner.clone())
+        let helper_txn = state.helper_txn.get_or_insert(txn);
+        helper_txn.pair_with(&self.paired_txns.sql_txn);
+        self.paired_txns.helper_txn.set(helper_txn.start_ts());
+        Ok(helper_txn.clone())
     }
 
     fn own_holder(&self, shared: bool) -> Holder {
@@ -300,31 +301,36 @@ impl SessionAdvisoryLocks {
     async fn add_holder(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
         let me = self.own_holder(request.shared);
         let key = request.name.holders(self.namespace);
-        let until = self.state.lock().lock_timeout.map(|limit| self.config.clock.now() + limit);
+        let deadline = self.state.lock().lock_timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
+
         loop {
             let txn = self.config.client.begin().await?;
             let mut holders = read_holders(&txn, &key).await?;
-            let trusting = self.injected_bug.has(Planted::TrustQueue);
-            let against = holders.iter().filter(|holder| holder.excludes(&me) && !trusting);
-            let against: Vec<Holder> = against.copied().collect();
-            let dead = self.dead_holders(&against).await?;
-            if dead.len() < against.len() {
+
+            let trusts_queue = self.injected_bug.has(Planted::TrustQueue);
+            let conflicting = holders.iter().filter(|holder| holder.excludes(&me) && !trusts_queue);
+            let conflicting: Vec<Holder> = conflicting.copied().collect();
+            let dead = self.dead_holders(&conflicting).await?;
+            if dead.len() < conflicting.len() {
                 if !request.wait {
                     return Ok(false);
                 }
-                if until.is_some_and(|until| self.config.clock.now() >= until) {
+                if deadline.is_some_and(|deadline| self.config.clock.now() >= deadline) {
                     return Err(kv::Error::LockTimeout.into());
                 }
+
                 self.config.clock.sleep(pause).await;
                 pause = (pause * 2).min(MAX_PAUSE);
                 continue;
             }
+
             holders.retain(|holder| holder.session != self.session && !dead.contains(holder));
             if holders.len() >= MAX_HOLDERS {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
             }
+
             holders.push(me);
             if commit_holders(txn, &[(key.clone(), holders)]).await? {
                 return Ok(true);
@@ -354,23 +360,26 @@ impl SessionAdvisoryLocks {
         if names.is_empty() {
             return;
         }
+
         let mut state = self.state.lock();
-        let before = state.release_task.take();
+        let previous_task = state.release_task.take();
         let this = Arc::clone(self);
-        let freeing = async move {
-            if let Some(before) = before {
-                before.await;
+        let release = async move {
+            if let Some(previous_task) = previous_task {
+                previous_task.await;
             }
             this.remove_holder(&names).await;
         };
-        let freeing = freeing.boxed().shared();
-        state.release_task = Some(freeing.clone());
-        self.config.spawn.spawn(freeing.boxed());
+
+        let release = release.boxed().shared();
+        state.release_task = Some(release.clone());
+        self.config.spawn.spawn(release.boxed());
     }
 
     async fn remove_holder(&self, names: &[Name]) {
         let (shared, free): (Vec<Name>, Vec<Name>) =
             names.iter().partition(|name| self.state.lock().held_locks.holds(**name));
+
         let mut pause = FIRST_PAUSE;
         for attempt in 1.. {
             match self.try_remove_holder(names, &shared).await {
@@ -385,36 +394,42 @@ impl SessionAdvisoryLocks {
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }
-        let owner = self.state.lock().helper_txn.clone();
-        if let Some(owner) = owner {
+
+        let helper_txn = self.state.lock().helper_txn.clone();
+        if let Some(helper_txn) = helper_txn {
             let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue(self.namespace)));
-            owner.give_up_rows(&queues(free)).await;
-            owner.downgrade_rows(&queues(shared), RowLockMode::Share).await;
+            helper_txn.give_up_rows(&queues(free)).await;
+            helper_txn.downgrade_rows(&queues(shared), RowLockMode::Share).await;
         }
+
         let mut state = self.state.lock();
         if state.held_locks.is_empty()
             && state.pending_requests == 0
-            && let Some(owner) = state.helper_txn.take()
+            && let Some(helper_txn) = state.helper_txn.take()
         {
             self.paired_txns.helper_txn.set(proto::Timestamp::ZERO);
-            owner.rollback();
+            helper_txn.rollback();
         }
     }
 
     async fn try_remove_holder(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
         let txn = self.config.client.begin().await?;
         let me = self.own_holder(true);
-        let mut left = Vec::new();
+
+        let mut changed_lists = Vec::new();
         for name in names {
             let mut holders = read_holders(&txn, &name.holders(self.namespace)).await?;
-            let before = holders.len();
+            let old_count = holders.len();
             holders.retain(|holder| holder.session != self.session);
-            if holders.len() < before {
-                holders.extend(shared.contains(name).then_some(me));
-                left.push((name.holders(self.namespace), holders));
+            if holders.len() < old_count {
+                if shared.contains(name) {
+                    holders.push(me);
+                }
+                changed_lists.push((name.holders(self.namespace), holders));
             }
         }
-        commit_holders(txn, &left).await
+
+        commit_holders(txn, &changed_lists).await
     }
 }
 

@@ -69,6 +69,7 @@ pub(crate) fn required_credential(
     let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
+
     // For `+role` in a rule only real membership counts: a superuser is not implicitly a member of every role.
     let is_member = |group: &str| {
         roles
@@ -78,6 +79,7 @@ pub(crate) fn required_credential(
     };
     let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
     let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
+
     match (rule.method, rule.client_cert, certificate) {
         (Method::Reject, ..) => Err(refused(&format!("pg_hba.conf rejects connection for {client}"))),
         (_, Some(_), None) => Err(refused("connection requires a valid client certificate")),
@@ -136,12 +138,14 @@ mod tests {
         let mut roles = Roles::default();
         let hash = Md5Hash::of("pencil", "postgres");
         roles.all[0].verifier = Some(hash.clone().into_text());
+
         assert_eq!(
             password_credential(&roles, "postgres", Method::Md5, 0),
             RequiredCredential::Md5Password(hash.clone())
         );
         let nobody = RequiredCredential::Password(Verifier::mock("postgres", b""));
         assert_eq!(password_credential(&roles, "postgres", Method::Scram, 0), nobody);
+
         let response = postgres_protocol::authentication::md5_hash(b"postgres", b"pencil", [1, 2, 3, 4]);
         assert!(hash.accepts(&[1, 2, 3, 4], &response) && !hash.accepts(&[1, 2, 3, 5], &response));
     }
@@ -163,13 +167,16 @@ mod tests {
             tls: false,
             certificate: None,
         };
+
         assert!(
             required_credential(&roles, false, &applicant("postgres"), 5).is_err(),
             "only a trusting node admits without a password"
         );
+
         let proof = |roles: &Roles, user, now_us| required_credential(roles, true, &applicant(user), now_us).unwrap();
         assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());
+
         roles.all[0].verifier = Some(PENCIL.to_owned());
         roles.all[0].valid_until_us = Some(5);
         let password = RequiredCredential::Password(PENCIL.parse().unwrap());
@@ -177,6 +184,7 @@ mod tests {
         for (user, now_us) in [("postgres", 6), ("ann", 5)] {
             assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::mock(user, b"")));
         }
+
         assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
         roles.all[0].can_login = false;
         assert!(admit(&roles, "postgres").is_err());

@@ -93,11 +93,16 @@ fn invalid_rule(message: impl Into<String>) -> BadRule {
 pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
     let mut rules = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
-        let rule =
-            split_fields(text).and_then(|fields| (!fields.is_empty()).then(|| Rule::parse(line, &fields)).transpose());
-        rules.extend(rule.map_err(|error| (line, error))?);
+        let fields = split_fields(text).map_err(|error| (line, error))?;
+        if !fields.is_empty() {
+            rules.push(Rule::parse(line, &fields).map_err(|error| (line, error))?);
+        }
     }
-    if rules.is_empty() { Err((1, invalid_rule("the login rules contain no entries"))) } else { Ok(rules) }
+
+    if rules.is_empty() {
+        return Err((1, invalid_rule("the login rules contain no entries")));
+    }
+    Ok(rules)
 }
 
 /// Cuts a line at blanks into fields, and fields at commas into words.
@@ -108,7 +113,10 @@ fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
     let mut in_quotes = false;
     for letter in line.chars() {
         match letter {
-            '"' => (in_quotes, word.get_or_insert_default().quoted) = (!in_quotes, true),
+            '"' => {
+                in_quotes = !in_quotes;
+                word.get_or_insert_default().quoted = true;
+            }
             '#' if !in_quotes => break,
             ',' if !in_quotes => list.extend(word.take()),
             _ if in_quotes || !letter.is_whitespace() => word.get_or_insert_default().text.push(letter),
@@ -117,9 +125,16 @@ fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
             _ => fields.push(list.drain(..).chain(word.take()).collect()),
         }
     }
+
+    if in_quotes {
+        return Err(invalid_rule("a quoted name does not end"));
+    }
+
     list.extend(word);
-    fields.extend((!list.is_empty()).then_some(list));
-    if in_quotes { Err(invalid_rule("a quoted name does not end")) } else { Ok(fields) }
+    if !list.is_empty() {
+        fields.push(list);
+    }
+    Ok(fields)
 }
 
 fn single_word(field: &[Word]) -> Result<&str, BadRule> {
@@ -140,6 +155,7 @@ impl Rule {
         let mut fields = fields.iter();
         let mut next =
             |description: &str| fields.next().ok_or_else(|| invalid_rule(format!("end-of-line before {description}")));
+
         let tls = match single_word(next("connection type")?)? {
             "host" => None,
             "hostssl" => Some(true),
@@ -149,13 +165,15 @@ impl Rule {
             }
             other => return Err(invalid_rule(format!("invalid connection type \"{other}\""))),
         };
+
         let databases = next("database specification")?.clone();
         let users = next("role specification")?.clone();
         if databases.iter().chain(&users).any(|word| word.keyword().starts_with(['@', '/'])) {
             return Err(BadRule::Unsupported("a file or a regular expression in a login rule".into()));
         }
+
         let address = single_word(next("IP address specification")?)?;
-        let wrong = || invalid_rule(format!("invalid address or mask in \"{address}\""));
+        let invalid_address = || invalid_rule(format!("invalid address or mask in \"{address}\""));
         let network = match address.parse::<IpAddr>() {
             _ if address == "all" => None,
             _ if address.contains('/') => Some(address.parse().map_err(|_| wrong())?),
@@ -165,6 +183,7 @@ impl Rule {
             }
             Err(_) => return Err(BadRule::Unsupported(format!("the host name \"{address}\" in a login rule"))),
         };
+
         let method = match single_word(next("authentication method")?)? {
             "trust" => Method::Trust,
             "reject" => Method::Reject,
@@ -176,6 +195,7 @@ impl Rule {
             }
             other => return Err(invalid_rule(format!("invalid authentication method \"{other}\""))),
         };
+
         let mut client_cert = (method == Method::Cert).then_some(ClientCert::VerifyFull);
         for option in fields.flatten() {
             client_cert = Some(match option.text.as_str() {
@@ -187,6 +207,7 @@ impl Rule {
         if client_cert.is_some() && tls != Some(true) {
             return Err(invalid_rule("client certificates can only be checked on hostssl connections"));
         }
+
         Ok(Rule { line, tls, databases, users, network, method, client_cert })
     }
 
@@ -204,6 +225,7 @@ impl Rule {
             Some(role) => is_member(role),
             None => word.keyword() == "all" || word.text == user,
         };
+
         self.tls.is_none_or(|required| required == tls)
             && self.network.is_none_or(|network| network.contains(&address.to_canonical()))
             && self.databases.iter().any(fits_database)

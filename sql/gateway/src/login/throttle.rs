@@ -58,9 +58,11 @@ mod tests {
         let now = Instant::default();
         let here = IpAddr::from([10, 0, 0, 1]);
         let there = IpAddr::from([10, 0, 0, 2]);
+
         let waits = (0..20).map_while(|_| throttle.attempt(now, here, "ann", false));
         assert_eq!(Vec::from_iter(waits.map(|wait| wait.as_millis())), [0, 50, 150, 350, 750, 1550, 3150, 6350]);
         assert_eq!(throttle.attempt(now, here, "ann", true), None, "the right password tells nothing either");
+
         assert_eq!(throttle.attempt(now, there, "ann", true), Some(Duration::ZERO));
         assert_eq!(throttle.attempt(now, here, "bob", true), Some(Duration::ZERO));
         assert_eq!(throttle.attempt(now + Duration::from_secs(10), here, "ann", true), Some(Duration::ZERO));

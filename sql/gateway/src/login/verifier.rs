@@ -45,12 +45,16 @@ impl Verifier {
                 .map(|mac| mac.chain_update(data).finalize().into_bytes().to_vec())
                 .unwrap_or_default()
         };
+
         let mut block = [&self.salt[..], &1_u32.to_be_bytes()[..]].concat();
         let mut salted = [0_u8; HASH_BYTES];
         for _ in 0..self.iterations.min(MAX_CHECKED_ITERATIONS) {
             block = mac(b"", &block);
-            salted.iter_mut().zip(&block).for_each(|(sum, byte)| *sum ^= byte);
+            for (sum, byte) in salted.iter_mut().zip(&block) {
+                *sum ^= byte;
+            }
         }
+
         mac(&salted, b"Server Key") == self.server_key
     }
 
@@ -74,6 +78,7 @@ impl FromStr for Verifier {
             let (round, keys) = rest.split_once('$')?;
             let (iterations, salt) = round.split_once(':')?;
             let (stored_key, server_key) = keys.split_once(':')?;
+
             let bytes = |text: &str| STANDARD.decode(text).ok();
             let stored_key = bytes(stored_key)?;
             let server_key = bytes(server_key)?;

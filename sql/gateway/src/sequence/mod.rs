@@ -120,6 +120,7 @@ impl Pools {
     /// Returns `count` values, for a statement that needs at least `expected_count` from now on.
     async fn take(&self, sequence: &Sequence, count: usize, expected_count: u64) -> SqlResult<Vec<i64>> {
         let mut values = Vec::with_capacity(count);
+
         // Waiting for another session's request would cost a second round trip.
         if sequence.options.cache == 1 {
             while values.len() < count {
@@ -127,14 +128,16 @@ impl Pools {
             }
             return Ok(values);
         }
+
         let pool = self.pool(sequence);
         pool.demand.fetch_add(count as u64, Ordering::Relaxed);
-        let _waiting = DemandGuard(&pool, count as u64);
+        let _demand_guard = DemandGuard(&pool, count as u64);
         while !pool.take(&mut values, count) {
             let _draw_guard = pool.draw_lock.lock().await;
             if pool.take(&mut values, count) {
                 break;
             }
+
             let reserve_count = pool.demand.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
             let reserve_count = reserve_count.max(expected_count).next_multiple_of(sequence.options.cache as u64);
             let block = store::draw(&self.client, sequence, reserve_count.min(MAX_RESERVED)).await?.block;
@@ -205,8 +208,8 @@ impl SessionValues {
 
     fn prefetched_values(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
         let (cached_sequence, _, values) = self.prefetched.get_mut(&sequence.id)?;
-        ((cached_sequence.value_id, &cached_sequence.options) == (sequence.value_id, &sequence.options))
-            .then_some(values)
+        let is_current = cached_sequence.value_id == sequence.value_id && cached_sequence.options == sequence.options;
+        is_current.then_some(values)
     }
 }
 
@@ -255,10 +258,12 @@ impl Sequences {
                 }
                 owner.clone()
             };
+
             let timeout = *self.lock_timeout.lock();
             let lock_request =
                 TableLockRequest { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
             let request = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
+
             fence.wants(Some((sequence.id, mode)));
             let waited = Box::pin(tables.wait(&txn, request, &lock_request)).await;
             fence.wants(None);
@@ -291,6 +296,7 @@ impl Sequences {
             let is_speculating = values.predictions.is_some();
             values.prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty() && !is_speculating)
         };
+
         if may_draw && sequence.options.cache == 1 {
             let draw = Box::pin(store::draw(&self.pools.client, sequence, count)).await?;
             let batch = (Arc::clone(sequence), draw, draw.block.values().collect());
@@ -314,16 +320,19 @@ impl Sequences {
                 }
             }
         }
+
         let draws = Vec::from_iter(counts.values().map(|(sequence, count)| self.next_values(sequence, *count)));
         let results = join_all(draws).await;
         let mut values = BTreeMap::new();
         for (id, result) in counts.keys().zip(results) {
             values.insert(*id, result?.into_iter());
         }
+
         // The draws end in any order.
         if let Some(last) = rows.iter().flatten().next_back() {
             self.session_values.lock().current.last_sequence_id = Some(last.id);
         }
+
         let mut next = |sequence: &Sequence| {
             let value = values.get_mut(&sequence.id).and_then(|values| values.next());
             value.map(Datum::Int8).ok_or_else(|| SqlError::internal("nothing was drawn"))
@@ -336,16 +345,18 @@ impl Sequences {
             let mut session = self.session_values.lock();
             (session.take_prefetched(sequence, count), session.predictions.is_some())
         };
+
         if values.len() < count && is_speculating {
             values = Box::pin(self.draw_speculatively(sequence, count)).await?;
         } else if values.len() < count {
             let expected_count = self.expected_calls.load(Ordering::Relaxed);
             values.extend(Box::pin(self.pools.take(sequence, count - values.len(), expected_count)).await?);
         }
+
         if let Some(last) = values.last() {
-            let mut seen = self.session_values.lock();
-            seen.current.values.insert(sequence.id, *last);
-            seen.current.last_sequence_id = Some(sequence.id);
+            let mut session = self.session_values.lock();
+            session.current.values.insert(sequence.id, *last);
+            session.current.last_sequence_id = Some(sequence.id);
         }
         Ok(values)
     }
@@ -361,12 +372,14 @@ impl Sequences {
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+
         let count = match self.expected_calls.load(Ordering::Relaxed) {
             0 if calls >= AHEAD.start && !sequence.options.cycle => {
                 calls.min((calls / AHEAD_DIVISOR).clamp(AHEAD.end, MAX_RESERVED))
             }
             count => count.min(MAX_RESERVED),
         };
+
         if count > 1 {
             self.prefetch(sequence, count).await?;
         }

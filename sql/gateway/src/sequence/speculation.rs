@@ -79,14 +79,17 @@ impl Sequences {
         if has_prediction || session.prefetched.contains_key(&sequence.id) || sequence.options.cache > 1 {
             return None;
         }
+
         let next = |value: &i64| value.checked_add(sequence.options.increment);
         let values = std::iter::successors(session.current.values.get(&sequence.id).and_then(next), next);
         let next_values = Some(Vec::from_iter(values.take(count))).filter(|values| values.len() == count);
+
         let new_history = DrawHistory { last_txn: None, missing_draws: [1, 0] };
         let history = session.draw_histories.entry(sequence.id).or_insert(new_history);
         let follows_in_txn = std::mem::replace(&mut history.last_txn, txn) == txn;
         let is_prediction = history.missing_draws[usize::from(follows_in_txn)] == 0
             && self.pools.client.is_remote(&value_key(sequence));
+
         Some(SpeculativeDraw { sequence: Arc::clone(sequence), next_values, is_prediction, follows_in_txn })
     }
 

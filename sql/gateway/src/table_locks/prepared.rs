@@ -58,15 +58,19 @@ impl PreparedTransactions<'_> {
     /// Releases all locks of an ended transaction, and deletes its record. Several nodes may do so at once.
     pub(crate) async fn clean_up(&self, record: &PreparedRecord, outcome: Option<Timestamp>) -> SqlResult<()> {
         let client = &self.config.client;
-        let ended = record.txn();
-        client.resolve_prepared(&ended, outcome).await?;
+        let ended_txn = record.txn();
+        client.resolve_prepared(&ended_txn, outcome).await?;
+
         let tables = Vec::from_iter(strong_locks(record).into_iter().map(|(table, _)| table));
         TableLocks::of_prepared(self.config, self.catalog, record.start_ts).release_for_good(tables).await;
+
+        // The record is deleted last, so that an interrupted cleanup can be repeated. Its slot may have been reused.
         let txn = client.begin().await?;
         let stored = txn.get(&record.key()).await?.map(|stored| PreparedRecord::from_stored(&stored)).transpose()?;
         if stored.is_some_and(|stored| stored.start_ts == record.start_ts) {
             txn.delete(record.key())?;
         }
+
         match store::commit(&txn).await {
             Err(error) if !error.is_retryable() => Err(error.into()),
             _ => Ok(()),
@@ -85,6 +89,7 @@ impl PreparedTransactions<'_> {
             if until.is_some_and(|until| self.config.clock.now() >= until) {
                 return Err(kv::Error::LockTimeout.into());
             }
+
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
             let awaited = Vec::from_iter(holders.iter().map(|holder| holder.start_ts));

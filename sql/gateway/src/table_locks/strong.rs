@@ -92,6 +92,7 @@ impl TableLocks {
                         .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
                 }
             }
+
             let until = request.deadline(&*self.config.clock);
             let place = txn.lock_place();
             let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
@@ -101,12 +102,14 @@ impl TableLocks {
                     AttemptOutcome::Unavailable => return Ok(false),
                     AttemptOutcome::Deadlock(deadlock) => deadlock,
                 };
+
                 let count = yields.entry(deadlock.victim).or_default();
                 *count += 1;
-                if deadlock.soft_wait().is_none() || *count > MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim)
-                {
+                let max_yields = MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim);
+                if deadlock.soft_wait().is_none() || *count > max_yields {
                     return Err(kv::Error::Deadlock(deadlock).into());
                 }
+
                 self.left().await;
                 txn.restore_locks(place).await;
                 self.config.clock.sleep(YIELD_PAUSE).await;
@@ -129,7 +132,8 @@ impl TableLocks {
     ) -> SqlResult<AttemptOutcome> {
         let lapses = self.catalog.lapses();
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
-        let mut taking = AcquireGuard { locks: self, table, acquired: false };
+
+        let mut acquire_guard = AcquireGuard { locks: self, table, acquired: false };
         let (queued, early) = join(
             txn.lock_rows(&[record::queue_key(table)], &request.row_lock(row_mode)),
             self.read_holders_in(entering, table),
@@ -143,6 +147,7 @@ impl TableLocks {
             Err(kv::Error::RowLocked { .. }) if !request.wait => return Ok(AttemptOutcome::Unavailable),
             Err(error) => return Err(error.into()),
         }
+
         let modes = self.modes(table).with(mode);
         let me = Holder { session: self.session_id, turn: self.state.lock().next_change_seq(), modes };
         if !self.add_holder(table, early, me, mode, request, until).await? {
@@ -152,6 +157,7 @@ impl TableLocks {
             AttemptOutcome::Granted => {}
             other => return Ok(other),
         }
+
         let conflicts = |used: &TableUse| used.table == table && Modes::from_bits(used.modes as u8).exclude(mode);
         let prepared = self.prepared();
         let until = if request.wait { until } else { Some(self.config.clock.now()) };
@@ -161,9 +167,11 @@ impl TableLocks {
             }
             waited => waited?,
         }
+
         fence.hold(table, mode);
         self.state.lock().held_locks.push((table, mode));
-        taking.acquired = true;
+        acquire_guard.acquired = true;
+
         // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
         // expires later, `SchemaFence` aborts the transaction.
         if self.catalog.lapses() == lapses && self.catalog.holds() {
@@ -190,16 +198,19 @@ impl TableLocks {
                 Some(read) => read,
                 None => self.read_holders(table).await?,
             };
-            let against = holders.iter().filter(|other| other.session != self.session_id && other.modes.exclude(mode));
-            let against: Vec<Holder> = against.copied().collect();
-            let dead = self.dead_holders(&against).await?;
-            if dead.len() < against.len() {
+
+            let conflicting =
+                holders.iter().filter(|other| other.session != self.session_id && other.modes.exclude(mode));
+            let conflicting: Vec<Holder> = conflicting.copied().collect();
+            let dead = self.dead_holders(&conflicting).await?;
+            if dead.len() < conflicting.len() {
                 if !request.wait {
                     return Ok(false);
                 }
                 self.back_off(&mut pause, until).await?;
                 continue;
             }
+
             holders.retain(|other| other.session != self.session_id && !dead.contains(other));
             holders.push(me);
             if commit_holders(txn, table, &holders).await? {
@@ -224,11 +235,12 @@ impl TableLocks {
         if holders.is_empty() {
             return Ok(dead);
         }
+
         let gateways = self.config.client.gateways().await?;
         let mut alive: Option<Vec<u64>> = None;
         for holder in holders {
             let SessionId { gateway, pid } = holder.session;
-            let lives = match gateways.iter().find(|(_, candidate)| candidate.gateway_id == gateway) {
+            let is_alive = match gateways.iter().find(|(_, candidate)| candidate.gateway_id == gateway) {
                 _ if pid == PREPARED_PID => {
                     let prepared = self.prepared();
                     !prepared.live(&|record: &PreparedRecord| record.start_ts == gateway).await?.is_empty()
@@ -241,10 +253,11 @@ impl TableLocks {
                     alive.iter().flatten().any(|live| *live == gateway || *live == 0)
                 }
             };
-            if !lives {
+            if !is_alive {
                 dead.push(*holder);
             }
         }
+
         Ok(dead)
     }
 
@@ -275,6 +288,7 @@ impl TableLocks {
         let mut acknowledged = BTreeSet::new();
         let mut poll_interval = FIRST_LOOK;
         let mut in_the_way = Vec::new();
+
         loop {
             let began = clock.now();
             let call_back = self.request_acks(table, me, Modes::of([mode]), poll_interval, &mut acknowledged);
@@ -283,9 +297,13 @@ impl TableLocks {
                 Err(kv::Error::Deadlock(deadlock)) => return Ok(AttemptOutcome::Deadlock(deadlock)),
                 Err(error) => return Err(error.into()),
             };
-            if round.all_acknowledged || !request.wait {
-                return Ok(if round.all_acknowledged { AttemptOutcome::Granted } else { AttemptOutcome::Unavailable });
+            if round.all_acknowledged {
+                return Ok(AttemptOutcome::Granted);
             }
+            if !request.wait {
+                return Ok(AttemptOutcome::Unavailable);
+            }
+
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
                 // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
                 clock.sleep(MAX_PAUSE).await;
@@ -308,22 +326,23 @@ impl TableLocks {
     ) -> Result<SqlResult<AckRoundResult>, kv::Error> {
         let clock = &self.config.clock;
         let key = record::queue_key(table);
-        let behind = async {
+        let deadlock = async {
             if in_the_way.is_empty() {
                 std::future::pending().await
             } else {
                 txn.wait_behind(&key, in_the_way, &request.label).await
             }
         };
-        let late = async {
+        let timeout = async {
             match until {
                 Some(until) => clock.sleep(until.since(clock.now())).await,
                 None => std::future::pending().await,
             }
         };
-        let behind = pin!(behind);
-        let late = pin!(late);
-        match select(pin!(round), select(behind, late)).await {
+
+        let deadlock = pin!(deadlock);
+        let timeout = pin!(timeout);
+        match select(pin!(round), select(deadlock, timeout)).await {
             Either::Left((round, _)) => Ok(round),
             Either::Right((Either::Left((error, _)), _)) => Err(error),
             Either::Right((Either::Right(_), _)) => Err(kv::Error::LockTimeout),
@@ -347,25 +366,29 @@ impl TableLocks {
             turn: me.turn,
             wait_ms: poll_interval.as_millis() as u64,
         };
+
         let local_answer = async {
             let uses = self.catalog.called_back(table, me, poll_interval).await;
             GatewayResponse { gateway_id: self.session_id.gateway, uses, ..GatewayResponse::default() }
         };
         let live = self.config.pd.live_gateways();
         let (answers, live, local_answer) = join3(self.config.client.call_back(request), live, local_answer).await;
+
         let mut in_the_way = Vec::new();
-        for answer in
-            answers?.into_iter().filter(|answer| answer.gateway_id != self.session_id.gateway).chain([local_answer])
-        {
+        let remote_answers = answers?.into_iter().filter(|answer| answer.gateway_id != self.session_id.gateway);
+        for answer in remote_answers.chain([local_answer]) {
             let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude_any(awaited);
-            let against: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
-            if against.is_empty() {
+            let conflicting: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
+            if conflicting.is_empty() {
                 acknowledged.insert(answer.gateway_id);
             }
-            in_the_way
-                .extend(against.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)));
+            in_the_way.extend(
+                conflicting.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)),
+            );
         }
-        Ok(AckRoundResult { all_acknowledged: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
+
+        let all_acknowledged = live?.iter().all(|gateway| acknowledged.contains(gateway));
+        Ok(AckRoundResult { all_acknowledged, in_the_way })
     }
 
     /// Makes a prepared transaction a holder of `table` beside its session, which has the same `modes` until this returns.
@@ -379,6 +402,7 @@ impl TableLocks {
                 break;
             }
         }
+
         let mut acknowledged = BTreeSet::new();
         let no_wait = std::time::Duration::ZERO;
         while !self.request_acks(table, me, Modes::default(), no_wait, &mut acknowledged).await?.all_acknowledged {
@@ -400,7 +424,10 @@ impl TableLocks {
     pub fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held_locks = &self.state.lock().held_locks;
         let queues: Vec<Bytes> = held_locks.iter().map(|(table, _)| record::queue_key(*table)).collect();
-        (!queues.is_empty()).then(|| txn.detach_rows(&queues))
+        if queues.is_empty() {
+            return None;
+        }
+        Some(txn.detach_rows(&queues))
     }
 
     /// Releases all table locks of an ended transaction in the background. Then releases `queues`, the row locks on
@@ -447,26 +474,27 @@ impl TableLocks {
         if tables.is_empty() {
             return;
         }
+
         let mut state = self.state.lock();
-        let before = state.release_task.take();
+        let previous_task = state.release_task.take();
         let this = Arc::clone(self);
-        let left: Vec<(u32, Holder)> = tables
-            .into_iter()
-            .map(|table| {
-                let turn = state.next_change_seq();
-                (table, Holder { session: self.session_id, turn, modes: state.modes(table) })
-            })
-            .collect();
-        let leaving = async move {
-            if let Some(before) = before {
-                before.await;
+        let mut downgrades = Vec::with_capacity(tables.len());
+        for table in tables {
+            let turn = state.next_change_seq();
+            downgrades.push((table, Holder { session: self.session_id, turn, modes: state.modes(table) }));
+        }
+
+        let release = async move {
+            if let Some(previous_task) = previous_task {
+                previous_task.await;
             }
-            join_all(left.into_iter().map(|(table, holder)| this.release_to_modes(table, holder))).await;
+            join_all(downgrades.into_iter().map(|(table, holder)| this.release_to_modes(table, holder))).await;
             drop(queues);
         };
-        let leaving = leaving.boxed().shared();
-        state.release_task = Some(leaving.clone());
-        self.config.spawn.spawn(leaving.boxed());
+
+        let release = release.boxed().shared();
+        state.release_task = Some(release.clone());
+        self.config.spawn.spawn(release.boxed());
     }
 
     /// Releases or downgrades the session's lock on a table to the modes in `holder`. Updates the stored list of lock
@@ -482,6 +510,7 @@ impl TableLocks {
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }
+
         self.downgrade_barrier(table, holder);
     }
 
@@ -492,11 +521,13 @@ impl TableLocks {
 
     async fn try_update_holder(&self, table: u32, holder: Holder) -> SqlResult<bool> {
         let (txn, mut holders) = self.read_holders(table).await?;
-        let before = holders.len();
+
+        let old_count = holders.len();
         holders.retain(|candidate| candidate.session != self.session_id);
-        if holders.len() == before {
+        if holders.len() == old_count {
             return Ok(true);
         }
+
         if !holder.modes.is_empty() {
             holders.push(holder);
         }
@@ -509,12 +540,12 @@ impl TableLocks {
         let client = self.config.client.clone();
         let SessionId { gateway, pid } = holder.session;
         let modes = holder.modes.bits().into();
-        let spread = async move {
+        let broadcast = async move {
             let message = HandBackRequest { table, gateway_id: gateway, pid, modes, turn: holder.turn };
             if let Err(error) = client.hand_back(message).await {
                 tracing::debug!(table, %error, "gateways were not told of a table lock's end");
             }
         };
-        self.config.spawn.spawn(spread.boxed());
+        self.config.spawn.spawn(broadcast.boxed());
     }
 }

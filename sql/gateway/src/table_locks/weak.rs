@@ -39,10 +39,12 @@ impl TableLocks {
             self.remove_stale_barriers(request.table, false).await?;
             return Ok(!self.is_blocked(request));
         }
+
         let key = [record::queue_key(request.table)];
         let row_mode =
             if request.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
         let lock = lock_options.row_lock(row_mode);
+
         let mut lowered = pin!(self.wait_for_barrier(request, lock_options));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
@@ -51,6 +53,7 @@ impl TableLocks {
             Either::Right((Ok(_), _)) => lowered.await,
             Either::Right((Err(error), _)) => Err(error.into()),
         };
+
         if self.modes(request.table).is_empty() {
             txn.give_up_rows(&key).await;
         }
@@ -68,16 +71,19 @@ impl TableLocks {
         let clock = &self.config.clock;
         let barriers = self.catalog.barriers();
         let mut pause = MAX_PAUSE;
+
         loop {
             let lowered = pin!(barriers.lowered());
             if !self.is_blocked(request) {
                 return Ok(());
             }
-            let left = until.map_or(pause, |until| until.since(clock.now()));
-            if left.is_zero() {
+
+            let remaining = until.map_or(pause, |until| until.since(clock.now()));
+            if remaining.is_zero() {
                 return Err(kv::Error::LockTimeout.into());
             }
-            select(lowered, clock.sleep(pause.min(left))).await;
+            select(lowered, clock.sleep(pause.min(remaining))).await;
+
             // Only one waiting session per node polls the table's stored lock holders. The others sleep longer, and
             // take over if that session stops polling.
             pause = IDLE_PAUSE;
@@ -93,21 +99,23 @@ impl TableLocks {
     pub(crate) async fn remove_stale_barriers(&self, table: u32, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
-        let seen = self.catalog.barriers().on(table);
-        let against = seen.iter().filter(|holder| holder.session != self.session_id);
-        let against: Vec<Holder> = against.copied().collect();
-        if against.is_empty() {
+        let barriers = self.catalog.barriers().on(table);
+        let others = barriers.iter().filter(|holder| holder.session != self.session_id);
+        let others: Vec<Holder> = others.copied().collect();
+        if others.is_empty() {
             return Ok(());
         }
+
         let (_, record) = self.read_holders(table).await?;
         let is_still_holder = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
-        let (stand, mut departed): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(is_still_holder);
+        let (remaining, mut departed): (Vec<Holder>, Vec<Holder>) = others.into_iter().partition(is_still_holder);
         if thorough {
-            departed.extend(self.dead_holders(&stand).await?);
+            departed.extend(self.dead_holders(&remaining).await?);
             // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
             // schema change just before it died.
             self.read_holders(table).await?;
         }
+
         self.catalog.barriers().lower(table, &departed);
         Ok(())
     }

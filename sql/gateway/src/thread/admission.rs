@@ -73,6 +73,7 @@ impl Admission {
             queue.push(priority, sender, now);
             granted
         };
+
         loop {
             self.dispatch(None);
             tokio::select! {
@@ -88,9 +89,12 @@ impl Admission {
         loop {
             let now = self.clock.now();
             let mut queue = self.queue.lock();
-            freed.take().into_iter().for_each(|number| queue.release(number));
+            if let Some(number) = freed.take() {
+                queue.release(number);
+            }
             let Some((waiter, number)) = queue.pop(now) else { return };
             drop(queue);
+
             if waiter.is_canceled() {
                 freed = Some(number)
             } else {
@@ -144,12 +148,17 @@ impl CpuUsage {
     /// Returns the priority with which the thread requests its next CPU slot.
     fn next_priority(&mut self) -> Priority {
         let was_long = self.extra_slices > 0;
-        match self.slice_time_used < SLICE {
-            true if was_long => return Priority::ResumeLong,
-            true if self.slice_time_used.is_zero() => return Priority::Start,
-            true => return Priority::Resume,
-            false => self.slice_time_used = Duration::ZERO,
+        if self.slice_time_used < SLICE {
+            return if was_long {
+                Priority::ResumeLong
+            } else if self.slice_time_used.is_zero() {
+                Priority::Start
+            } else {
+                Priority::Resume
+            };
         }
+        self.slice_time_used = Duration::ZERO;
+
         let now = (self.admission.threads.cpu_time)();
         let used = now - *self.cpu_time.get_or_insert(now) + SLICE / 2;
         self.extra_slices = u8::try_from(used.as_micros() / SLICE.as_micros()).unwrap_or(u8::MAX);
@@ -159,6 +168,7 @@ impl CpuUsage {
         if self.extra_slices == 0 {
             return Priority::Start;
         }
+
         let total = SchedTimes { ran: now, waited: (self.admission.threads.run_delay)() };
         if let Some(before) = self.last_slice_times.replace(total) {
             let times = SchedTimes { ran: total.ran - before.ran, waited: total.waited.saturating_sub(before.waited) };

@@ -99,6 +99,7 @@ impl SessionThread {
         let (sender, output) = oneshot::channel();
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
+
         async move {
             let mut offer = ThreadHandoff::Open;
             let mut ended_threads = 0_u32;
@@ -113,6 +114,7 @@ impl SessionThread {
                 if !needs_thread.await {
                     break;
                 }
+
                 let Some(worker) = self.take_worker(ended_threads).await else {
                     offer = ThreadHandoff::Failed;
                     continue;
@@ -124,6 +126,7 @@ impl SessionThread {
                 job = returned;
                 ended_threads = ended_threads.saturating_add(1);
             }
+
             let result = output.await.expect("a finished job has sent its output");
             let (value, round_trips) = result.unwrap_or_else(|panic| resume_unwind(panic));
             self.sequential_round_trips = round_trips;

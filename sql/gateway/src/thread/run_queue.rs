@@ -93,21 +93,17 @@ pub(super) struct RunQueue<W> {
 impl<W> RunQueue<W> {
     /// Creates a queue for `cores` cores, which must be at least 1.
     pub fn new(cores: usize) -> Self {
-        let (holders, levels, extra_turn_at, recent, has_short_until) = Default::default();
-        let takes_oldest = false;
-        let takes_newest = false;
-        let is_yielding = false;
         RunQueue {
             cores,
-            holders,
+            holders: Default::default(),
             grant_count: 0,
-            waiters_by_priority: levels,
-            extra_turn_at,
-            takes_oldest,
-            takes_newest,
-            recent_times: recent,
-            has_short_until,
-            is_yielding,
+            waiters_by_priority: Default::default(),
+            extra_turn_at: Default::default(),
+            takes_oldest: false,
+            takes_newest: false,
+            recent_times: Default::default(),
+            has_short_until: Default::default(),
+            is_yielding: false,
         }
     }
 
@@ -121,6 +117,7 @@ impl<W> RunQueue<W> {
         if saw_short {
             self.has_short_until = now + YIELD_FOR;
         }
+
         // Hysteresis: throttling itself shortens the waits for a core, so it ends only at a lower threshold.
         let threshold = if self.is_yielding { STARVED_WAIT_PER_RUN / 2 } else { STARVED_WAIT_PER_RUN };
         self.is_yielding = now < self.has_short_until && self.recent_times.waited > self.recent_times.ran * threshold;
@@ -132,7 +129,10 @@ impl<W> RunQueue<W> {
     pub fn try_acquire(&mut self, priority: Priority, now: Instant) -> Option<u64> {
         let is_first =
             self.waiters_by_priority.range(..=priority).all(|(urgent, _)| !self.has_free_slot(*urgent, false));
-        (is_first && self.has_free_slot(priority, false)).then(|| self.grant(priority, now))
+        if !is_first || !self.has_free_slot(priority, false) {
+            return None;
+        }
+        Some(self.grant(priority, now))
     }
 
     /// Adds a waiter.
@@ -153,6 +153,7 @@ impl<W> RunQueue<W> {
     /// Grants a CPU slot to the next waiting thread that may run. Returns that waiter and the slot's number.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
         while self.holders.pop_front_if(|holder| now.since(holder.granted_at) >= MAX_HOLD).is_some() {}
+
         // At fixed intervals, grant one slot with relaxed priority rules, so that short statements cannot starve long
         // ones.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
@@ -164,10 +165,12 @@ impl<W> RunQueue<W> {
         } else {
             *eligible.next()?.0
         };
+
         if is_due {
             self.extra_turn_at = now;
             self.takes_oldest = !is_by_age;
         }
+
         let alternates = !is_by_age && (Priority::Start..Priority::Expired(MAX_COUNTED_SLICES)).contains(&priority);
         let level = self.waiters_by_priority.get_mut(&priority)?;
         let (_, waiter) = if alternates && self.takes_newest { level.pop_back() } else { level.pop_front() }?;
@@ -216,6 +219,7 @@ mod tests {
             now = now + Duration::from_micros(1);
             queue.push(*priority, number, now);
         }
+
         Vec::from_iter(std::iter::from_fn(|| {
             now = now + step;
             let (waiter, slot) = queue.pop(now)?;
@@ -259,6 +263,7 @@ mod tests {
         let ms = Duration::from_millis;
         let mut queue = RunQueue::new(1);
         let times = |waited| SchedTimes { ran: ms(3), waited: ms(waited) };
+
         assert_eq!(queue.end_long_slice(times(9), true, ZERO), ms(0), "the process's own threads");
         assert_eq!(queue.end_long_slice(times(60), false, ZERO), ms(60));
         assert_eq!(

@@ -128,6 +128,7 @@ impl ThreadChannel {
             if job.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
                 return None;
             }
+
             let unused = UNUSED_ROUNDS.get();
             if !is_thread_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
                 break;
@@ -150,11 +151,13 @@ impl ThreadChannel {
         if self.is_lockstep && is_woken() {
             self.task.wake();
         }
+
         let mut stage = self.stage.lock();
         if self.is_lockstep {
             *stage = JobState::Suspended;
             self.changed.notify_all();
         }
+
         let waits = |stage: &mut JobState| {
             !self.is_abandoned.load(SeqCst)
                 && if self.is_lockstep { matches!(stage, JobState::Suspended) } else { !is_woken() }
@@ -174,6 +177,7 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
     CURRENT.with(|current| {
         let (waiter, waker) =
             current.get().ok_or_else(|| SqlError::internal("a wait outside of the session's thread"))?;
+
         while !waiter.is_abandoned.load(SeqCst) {
             let wakeups = waiter.wakeups.load(SeqCst);
             if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {

@@ -27,14 +27,18 @@ impl Worker {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
         let waiter = Arc::new(ThreadChannel { is_lockstep, predecessors, ..ThreadChannel::default() });
+
         let shared = Arc::clone(&waiter);
         let subscriber = tracing::dispatcher::get_default(Clone::clone);
         let thread = Builder::new().name("session".to_owned()).stack_size(THREAD_STACK_BYTES).spawn(move || {
             let _runtime = runtime.as_ref().map(Handle::enter);
-            slot.into_iter().for_each(admission::assign_slot);
+            if let Some(slot) = slot {
+                admission::assign_slot(slot);
+            }
             tracing::dispatcher::with_default(&subscriber, || shared.serve());
             admission::end_slice();
         });
+
         let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
         Some(Worker { waiter, thread: Some(thread.ok()?) })
     }
@@ -46,12 +50,14 @@ impl Worker {
         let mut job = Some(job);
         poll_fn(|context| {
             waiter.task.register(context.waker());
+
             let mut stage = waiter.stage.lock();
             let resumed = matches!(*stage, JobState::Suspended).then_some(JobState::Running);
             if let Some(next) = job.take().map(JobState::Submitted).or(resumed) {
                 *stage = next;
                 waiter.changed.notify_all();
             }
+
             if waiter.is_lockstep {
                 waiter
                     .changed
