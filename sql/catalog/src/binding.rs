@@ -82,10 +82,12 @@ impl Binder<'_> {
         let is_bound = self.session.user.authority.is_none()
             && self.session.schemas.iter().all(|schema| schema.starts_with("pg_"));
         let mut analyzer = Analyzer::new(&self.catalog, &session).with_bound_text(is_bound);
+
         if clause.kind == TextKind::PartitionKey {
             let key = analyzer.partition_key(&self.table, &*parse_partition_key(text)?, false)?;
             return Ok(key.parts.iter().map(|part| (KeyPart::collated(part), part.class)).unzip());
         }
+
         let analyze = |node| match clause.kind {
             TextKind::Assignment(ty, typmod) => {
                 let column = AssignedColumn { name: clause.column, ty, typmod };
@@ -163,11 +165,13 @@ impl TableDescriptor {
             let kind = column.assignment();
             texts.extend(column.default.iter_mut().chain(&mut column.generated).map(|text| (kind, text)));
         }
+
         for index in &mut self.expression_indexes {
             let expressions = index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate);
             texts.extend(expressions.map(|text| (TextKind::Expression, text)));
             texts.push((TextKind::Index, &mut index.definition));
         }
+
         let partition = self.family.partition.iter_mut().map(|partition| &mut partition.constraint);
         let conditions = self.checks.iter_mut().map(|check| &mut check.expr).chain(partition);
         texts.extend(conditions.map(|text| (TextKind::Expression, text)));
@@ -215,7 +219,7 @@ impl ObjectDescriptor {
 impl CatalogSnapshot {
     /// Returns this catalog with `table` in it, and the table's row there.
     pub fn with_table(&self, table: &TableDescriptor) -> pg::Result<(Arc<dyn Catalog>, Arc<Relation>)> {
-        let catalog = if self.by_id(table.id).is_some_and(|own| std::ptr::eq(&**own, table)) {
+        let catalog = if self.by_id(table.id).is_some_and(|stored| std::ptr::eq(&**stored, table)) {
             self.shared()
         } else {
             let mut extended = self.clone();
@@ -295,13 +299,16 @@ impl CatalogSnapshot {
         let binder = self.binder(table, &session)?;
         let (exprs, classes) =
             binder.analyze(Clause::of_kind(kind), text).map_err(|error| error.with_position(None))?;
+
         let catalog = &*binder.catalog;
-        let own = binder.table.oid;
+        let table_oid = binder.table.oid;
         let mut all = BTreeSet::from_iter(
-            exprs.iter().flat_map(|expr| analyzer::references::of_expression(catalog, expr, Some(own))),
+            exprs.iter().flat_map(|expr| analyzer::references::of_expression(catalog, expr, Some(table_oid))),
         );
         all.extend(classes.into_iter().map(|class| Address::new(PG_OPCLASS, class)));
-        all.retain(|address| address.whole() != Address::relation(own) && *address != Address::new(PG_COLLATION, 0));
+        all.retain(|address| {
+            address.whole() != Address::relation(table_oid) && *address != Address::new(PG_COLLATION, 0)
+        });
         Ok(all.into_iter().collect())
     }
 
@@ -325,6 +332,7 @@ impl CatalogSnapshot {
         let binder = self.binder(old, &session)?;
         let mut written = TableDescriptor::clone(old);
         let deparser = Deparser::stored(&names).analysed_under(&binder.catalog);
+
         let texts = written.texts_mut();
         for (kind, text) in table.texts_mut() {
             if let Some((kind, _)) =
@@ -334,6 +342,7 @@ impl CatalogSnapshot {
                     binder.write(Clause::of_kind(*kind), text, &deparser).map_err(|error| error.with_position(None))?;
             }
         }
+
         if let Some(partition) = table.family.partition.as_mut() {
             partition.bound = self.write_bound(id, new, &SessionSnapshot::default())?.unwrap_or_default();
         }

@@ -162,6 +162,7 @@ impl CatalogChanges {
                 *ours = Arc::new(merged);
             }
         }
+
         if let (Some(base), Some(ours)) = (&self.base.roles, &self.roles)
             && base.version < newest.roles().version
             && let Some(merged) = crate::role::merge::merge(base, ours, newest.roles())
@@ -182,6 +183,7 @@ impl CatalogChanges {
     /// changed an object that they depend on, and with 42P07 if a relation name has been taken.
     pub(super) fn check_conflicts(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
+
         let merged = self.applied_to(newest);
         let tables = self.put.iter().flat_map(|table| table.relation_names().map(|name| (&table.schema, name)));
         let sequences = self.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name));
@@ -189,6 +191,7 @@ impl CatalogChanges {
         if let Some((_, name)) = tables.chain(sequences).find(is_twice) {
             return Err(duplicate_relation(name));
         }
+
         let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
         let needs_its_parts = |object: &Object| is_view(object) || !object.kind.has_sql_definition();
         for object in &self.put_objects {
@@ -200,9 +203,11 @@ impl CatalogChanges {
                 return Err(concurrent_change_error(&format!("what \"{}\" is made of", object.name)));
             }
         }
+
         self.check_row_types(newest, &merged)?;
         self.check_dependencies(newest, &merged)?;
         self.check_role_dependencies(newest, &merged)?;
+
         let has_lost_type = |table: &&Table| {
             let mut types =
                 table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
@@ -212,6 +217,7 @@ impl CatalogChanges {
         if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {
             return Err(concurrent_change_error(&format!("what \"{}\" is made of", table.name)));
         }
+
         match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| needs_its_parts(user)) {
             Some(view) if is_view(view) => Err(concurrent_change_error(&format!("the view \"{}\"", view.name))),
             Some(_) => Err(concurrent_change_error("a publication or an event trigger")),
@@ -225,6 +231,7 @@ impl CatalogChanges {
         if !self.base.required_objects.iter().all(|id| merged.has(*id)) {
             return Err(concurrent_change_error("a schema, type or function that this one uses"));
         }
+
         let is_known = |id: u32| {
             self.base.dependents.contains(&id)
                 || self.put.iter().any(|table| table.id == id)
@@ -265,6 +272,7 @@ impl CatalogChanges {
         let reshaped = BTreeSet::from_iter(
             changed.filter(|id| columns(newest, *id).is_some_and(|old| columns(merged, *id) != Some(old))),
         );
+
         let is_stale = |user: &&Table| {
             let mut types = user.columns.iter().map(|column| column.column_type.pg_type.oid());
             types.any(|oid| !newest.parts_of_type(oid).is_disjoint(&reshaped))
@@ -281,6 +289,7 @@ impl CatalogChanges {
             let is_table = self.put.iter().chain(&self.dropped).any(|table| table.id == *id);
             return Err(concurrent_change_error(if is_table { "the table" } else { "the object" }));
         }
+
         let is_stale =
             |new: &Sequence| newest.sequence(new.id).map_or(new.published, |stored| stored.version >= new.version);
         if self.put_sequences.iter().any(is_stale) {

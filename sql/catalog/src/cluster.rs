@@ -84,7 +84,7 @@ impl View {
     /// nodes.
     pub fn named(schema: &str, name: &str) -> Option<View> {
         Some(match (schema, name) {
-            (FLAREDB, _) => View::OWN.iter().find(|(own, _)| *own == name)?.1,
+            (FLAREDB, _) => View::OWN.iter().find(|(view_name, _)| *view_name == name)?.1,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,

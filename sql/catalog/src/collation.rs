@@ -94,6 +94,7 @@ impl TableDescriptor {
                 || texts.any(|text| names_locale(text) || self.read_by(text).iter().any(is_collated))
         };
         let on_expressions = self.expression_indexes.iter().filter(may_be_collated);
+
         (primary.map(|name| (PRIMARY_INDEX, name)).into_iter())
             .chain(plain.map(|index| (index.id, index.name.as_str())))
             .chain(on_expressions.map(|index| (index.id, index.name.as_str())))
@@ -104,7 +105,11 @@ impl TableDescriptor {
     pub(crate) fn with_collator_versions(&self) -> Option<TableDescriptor> {
         let mut unmarked = self.collated_indexes();
         unmarked.retain(|(id, _)| self.annotation(AnnotationKind::CollatorVersion, *id).is_none());
-        let mut table = (!unmarked.is_empty()).then(|| self.clone())?;
+        if unmarked.is_empty() {
+            return None;
+        }
+
+        let mut table = self.clone();
         for (id, _) in unmarked {
             table.annotate(AnnotationKind::CollatorVersion, id, Some(KEY_VERSION.to_owned()));
         }

@@ -143,7 +143,10 @@ impl CatalogSnapshot {
             Record::Dropped(_) => Some(record.clone()),
             Record::Roles(_) | Record::Protection(..) => None,
         };
-        records.iter().filter_map(seen).for_each(|record| catalog.apply(record));
+
+        for record in records.iter().filter_map(seen) {
+            catalog.apply(record);
+        }
         catalog.copy_cluster_state(self);
         catalog
     }
@@ -155,17 +158,18 @@ impl CatalogChanges {
         if database == FIRST {
             return Cow::Borrowed(self);
         }
+
         let stored_schema = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
         for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base.tables.values_mut()) {
             *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
         }
-        changes
-            .put_sequences
-            .iter_mut()
-            .for_each(|descriptor| *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema)));
-        let objects = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
-        objects.for_each(|descriptor| *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema)));
+        for descriptor in &mut changes.put_sequences {
+            *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema));
+        }
+        for descriptor in changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database) {
+            *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema));
+        }
 
         Cow::Owned(changes)
     }

@@ -239,6 +239,7 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
         [schema, name] | [_, schema, name] => (Some(schema.as_str()), name.as_str()),
         _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
     };
+
     if snapshot.schema_of_relation(schema, name).is_none_or(|schema| schema == "pg_catalog")
         && let Some(relation) = pg::relations::named("pg_catalog", name)
     {
@@ -250,14 +251,16 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     if let Ok(sequence) = snapshot.resolve_sequence(schema, name) {
         return Ok(of(sequence.id));
     }
-    let view = |schema: &str| snapshot.named(ObjectKind::View, schema, name).map(|found| self::view(found.id));
-    let found = match schema {
+
+    let view = |schema: &str| snapshot.named(ObjectKind::View, schema, name).map(|object| self::view(object.id));
+    let view_oid = match schema {
         Some(schema) => view(schema),
         None => snapshot.searched().schemas().find_map(view),
     };
-    if let Some(view) = found {
+    if let Some(view) = view_oid {
         return Ok(view);
     }
+
     let index = snapshot
         .table_of_index(schema, name)
         .and_then(|table| indexes(table).find(|(_, candidate)| *candidate == name));
@@ -308,6 +311,7 @@ pub fn split_list(text: &str) -> Vec<String> {
         }
     }
     names.push(text[begin..].trim());
+
     let unquoted = |name: &str| match name.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(inner) => inner.replace("\"\"", "\""),
         None => name.to_lowercase(),

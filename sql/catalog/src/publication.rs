@@ -48,6 +48,7 @@ impl TableDescriptor {
             None | Some("d") => return primary,
             Some(oid) => oid.parse().ok()?,
         };
+
         let plain =
             self.indexes.iter().map(|index| (oids::of(index.id), index.columns.iter().map(|key| key.at).collect()));
         let others = (self.expression_indexes.iter()).map(|index| (oids::of(index.id), self.key_columns(index)));
@@ -101,6 +102,7 @@ impl CatalogSnapshot {
         let parameters = publication.publication()?;
         // During REFRESH, only its query tells a materialized view from a table.
         let table = self.by_id(table).filter(|table| table.is_publishable() && self.query_of(table.id).is_none())?;
+
         let is_member = |table: &&Table| {
             parameters.all_tables || self.listed_table(id, table.id).is_some() || self.lists_schema(id, &table.schema)
         };
@@ -135,15 +137,16 @@ impl CatalogSnapshot {
     /// that apply. They do not apply to a table whose whole schema is published.
     pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {
         let via_root = publication.publication().is_some_and(|properties| properties.via_root);
-        let mut found = Vec::new();
+        let mut tables = Vec::new();
         for table in self.tables().filter(|table| via_root || table.family.partitioned_by.is_none()) {
             let inclusion =
                 self.inclusion(publication, table.id).filter(|candidate| candidate.published_as.id == table.id);
             let applies = !self.lists_schema(publication.id, &table.schema);
-            found.extend(inclusion.map(|inclusion| (table, inclusion.listed.filter(|_| applies))));
+            tables.extend(inclusion.map(|inclusion| (table, inclusion.listed.filter(|_| applies))));
         }
-        found.sort_by_key(|(table, _)| table.id);
-        found
+
+        tables.sort_by_key(|(table, _)| table.id);
+        tables
     }
 
     /// Checks that subscribers could apply an UPDATE or DELETE. Fails with 55000 if the table is published without
@@ -155,6 +158,7 @@ impl CatalogSnapshot {
             Operation::Delete => ("delete from", "deletes", "deleting from"),
             Operation::Insert | Operation::Truncate => return Ok(()),
         };
+
         let publishing = self.publications().filter(|(_, publication)| {
             if operation == Operation::Update { publication.update } else { publication.delete }
         });
@@ -164,10 +168,12 @@ impl CatalogSnapshot {
         if inclusions.is_empty() {
             return Ok(());
         }
+
         let is_full = table.has_full_replica_identity();
         let index = table.replica_identity_index();
         let key = Vec::from_iter(index.iter().flat_map(|(_, key)| key).map(|at| table.columns[*at].name.as_str()));
         let lists = || inclusions.iter().filter_map(|(_, inclusion)| Some((inclusion.published_as, inclusion.listed?)));
+
         let refusal = format!("cannot {verb} table \"{}\"", table.name);
         let mismatch =
             |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
@@ -178,12 +184,14 @@ impl CatalogSnapshot {
         {
             return mismatch("Column used in the publication WHERE expression is not part of the replica identity.");
         }
+
         let mut column_lists = lists()
             .filter(|(_, listed)| !listed.columns.is_empty())
             .map(|(listed_table, listed)| column_names(listed_table, &listed.columns));
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
         }
+
         // A column list has all columns of the identity by now, so only the publications without one remain.
         let is_unpublished = |column: &ColumnDescriptor| {
             inclusions.iter().any(|(publication, inclusion)| {
@@ -194,6 +202,7 @@ impl CatalogSnapshot {
         if table.visible().any(|(_, column)| is_identity(column) && is_unpublished(column)) {
             return mismatch("Replica identity must not contain unpublished generated columns.");
         }
+
         if is_full || index.is_some() {
             return Ok(());
         }

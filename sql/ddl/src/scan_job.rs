@@ -26,10 +26,12 @@ impl<'a> ScanJob<'a> {
         let client = self.gateway.client();
         self.unreported_rows += rows as u64;
         if self.job.is_none() && self.unreported_rows >= LEAST_ROWS {
-            let total =
-                table::statistics::read(client, self.table.storage_id).await?.map_or(0, |known| known.summary.rows);
+            let total = table::statistics::read(client, self.table.storage_id)
+                .await?
+                .map_or(0, |statistics| statistics.summary.rows);
             self.job = Some(client.jobs().start(self.kind, self.table.rows().start, total));
         }
+
         if let Some(job) = &self.job {
             job.count_unpaced_batch(std::mem::take(&mut self.unreported_rows));
         }

@@ -136,6 +136,7 @@ impl Securable {
                 .take(4)
                 .any(|token| token.eq_ignore_ascii_case(word))
         };
+
         let class = match object.kind {
             ObjectKind::View => Class::View,
             ObjectKind::Statistics => Class::Statistics,
@@ -157,6 +158,7 @@ impl Securable {
             ObjectKind::Subscription => Class::Subscription,
             _ => return None,
         };
+
         let schema = Some(object.schema.as_str()).filter(|_| {
             object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Database | Class::Extension)
         });
@@ -193,6 +195,7 @@ impl Securable {
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
             _ => None,
         };
+
         let mut protection =
             Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() };
         if self.oid == pg::catalog::PG_SUBSCRIPTION && self.class == Class::Table {
@@ -244,6 +247,7 @@ impl CatalogSnapshot {
         if let Some(id) = object_of(oid) {
             return Securable::object(self.object(id)?);
         }
+
         if let Some(id) = table_of(oid) {
             let index = |table: &Arc<TableDescriptor>| {
                 let plain = table.indexes.iter().map(|index| (index.id, &index.name));
@@ -255,6 +259,7 @@ impl CatalogSnapshot {
                 .or_else(|| self.sequence(id).map(|sequence| Securable::sequence(sequence)))
                 .or_else(|| self.table_with(oid).and_then(index));
         }
+
         let builtin = |class, name: &str| Securable::new(class, oid, Some(PG_CATALOG), name);
         let language = LANGUAGES
             .iter()
@@ -293,7 +298,8 @@ impl CatalogSnapshot {
                 .or_else(|| Securable::object(self.view(Some(schema), name)?))
                 .or_else(|| self.table_of_index(Some(schema), name).map(|table| Securable::index(table, name)))
         };
-        let found = match schema {
+
+        let relation = match schema {
             Some(schema) if schema.starts_with(crate::toast::SCHEMA) => {
                 return Err(SqlError::unsupported("a statement on a TOAST table"));
             }
@@ -304,8 +310,8 @@ impl CatalogSnapshot {
                 .find_map(inside)
                 .ok_or_else(|| SqlError::undefined_table(name))?,
         };
-        self.check_schema_usage(&found)?;
-        Ok(found)
+        self.check_schema_usage(&relation)?;
+        Ok(relation)
     }
 
     /// Like [`Self::columns_of`], with the system columns of a table. Their negative `attnum` is cast to `u32`.
@@ -325,6 +331,7 @@ impl CatalogSnapshot {
             let columns = view.iter().flat_map(|view| &view.columns);
             return columns.map(|column| (column.number as u32, column.name.clone())).collect();
         }
+
         let names: Vec<String> = match pg::relations::all().iter().find(|candidate| candidate.oid == relation.oid) {
             Some(system) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
             None => ["last_value", "log_cnt", "is_called"].map(str::to_owned).to_vec(),

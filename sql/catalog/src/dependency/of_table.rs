@@ -11,12 +11,17 @@ use super::{DependencySet, is_droppable, schema_address};
 use crate::{Address, CatalogSnapshot, Table, TableDescriptor, descriptor::ExpressionIndex, oids};
 
 pub(super) fn add_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, table: &Table) {
-    let mut adding = DependencyCollector { rows, catalog, table };
-    adding.add_table();
-    table.visible().for_each(|(at, _)| adding.add_column(at));
-    adding.add_indexes();
-    table.expression_indexes.iter().for_each(|index| adding.add_expression_index(index));
-    adding.add_constraints();
+    let mut collector = DependencyCollector { rows, catalog, table };
+    collector.add_table();
+    for (at, _) in table.visible() {
+        collector.add_column(at);
+    }
+    collector.add_indexes();
+    for index in &table.expression_indexes {
+        collector.add_expression_index(index);
+    }
+    collector.add_constraints();
+
     for member in partition_members(catalog, table) {
         rows.add(member.own, PartitionPri, [member.above]);
         rows.add(member.own, PartitionSec, [table.address()]);
@@ -38,16 +43,19 @@ impl DependencyCollector<'_> {
         let table = self.table;
         let address = self.table.address();
         self.rows.add(address, Normal, [schema_address(self.catalog, &table.schema)]);
+
         let [row, array] = [row_type(address.oid), row_type_array(address.oid)].map(|oid| Address::new(PG_TYPE, oid));
         self.rows.add(row, Internal, [address]);
         self.rows.add(array, Internal, [row]);
         self.rows.add(address, Normal, table.family.of_type().map(|oid| Address::new(PG_TYPE, oid)));
+
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
         self.rows.add(address, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
-            let read =
-                column_addresses(table, table.partition_columns().iter().filter_map(|name| table.position(name)));
-            read.into_iter().for_each(|column| self.rows.add(column, Internal, [address]));
+            let positions = table.partition_columns();
+            for column in column_addresses(table, positions.iter().filter_map(|name| table.position(name))) {
+                self.rows.add(column, Internal, [address]);
+            }
             self.depend_on_expression(address, TextKind::PartitionKey, key);
         }
         for policy in self.catalog.policies_of(table.id) {
@@ -66,6 +74,7 @@ impl DependencyCollector<'_> {
             Normal,
             table.declared_collation(column).and_then(pg::oids::object_of).map(super::collation_address),
         );
+
         let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
         if let Some(text) = &column.generated {
             self.rows.add(default, Internal, [column_address]);
@@ -107,6 +116,7 @@ impl DependencyCollector<'_> {
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
+
         if index.exclusion.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::exclusion_constraint(index));
             self.depend_on_columns(
@@ -123,12 +133,16 @@ impl DependencyCollector<'_> {
                 !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
             self.rows.add(address, Auto, (!has_column).then(|| table.address()));
         }
-        texts().for_each(|text| self.depend_on_expression(address, TextKind::Expression, text));
+
+        for text in texts() {
+            self.depend_on_expression(address, TextKind::Expression, text);
+        }
+
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
             let type_oid = key.column_type.pg_type.oid();
             let explicit_class = clauses.class.as_ref();
-            let found = self.catalog.class_of_stored_key(index.method(), type_oid, explicit_class).ok()?;
-            self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
+            let key_class = self.catalog.class_of_stored_key(index.method(), type_oid, explicit_class).ok()?;
+            self.catalog.oid_of_class(key_class.class).filter(|_| key_class.schema.is_some())
         });
         self.rows.add(address, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
@@ -145,9 +159,11 @@ impl DependencyCollector<'_> {
             self.rows.add(address, Normal, column_addresses(table, table.read_by(&check.expr)));
             self.depend_on_expression(address, TextKind::Expression, &check.expr);
         }
+
         for key in &table.foreign_keys {
             let address = Address::new(PG_CONSTRAINT, oids::of(key.id));
             self.depend_on_columns(address, key.columns.iter().copied());
+
             let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
             let constraint_for = |parent: &Table| {
                 parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
@@ -205,6 +221,7 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
             constraints.push([oids::key_constraint(table, link.own), oids::key_constraint(parent, link.above)]);
         }
     }
+
     let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[candidate, _]| *candidate != oids::of(id));
     for above in &parent.foreign_keys {
         let alike = table
@@ -214,6 +231,7 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
         let partition_key = alike.min_by_key(|partition_key| partition_key.name != above.name);
         constraints.extend(partition_key.map(|partition_key| [partition_key.id, above.id].map(oids::of)));
     }
+
     let indexes = indexes.into_iter().map(|pair| pair.map(Address::relation));
     let constraints = constraints.into_iter().map(|pair| pair.map(|oid| Address::new(PG_CONSTRAINT, oid)));
     indexes.chain(constraints).map(|[index, above]| PartitionMember { own: index, above }).collect()

@@ -226,6 +226,7 @@ impl IndexDescriptor {
         let classes = |table: &TableDescriptor, index: &IndexDescriptor| {
             table.annotation(annotation::AnnotationKind::OperatorClasses, index.id).map(str::to_owned)
         };
+
         (self.unique, self.constraint, self.nulls_distinct) == (other.unique, other.constraint, other.nulls_distinct)
             && classes(own_table, self) == classes(others, other)
             && columns(own_table, self) == columns(others, other)
@@ -321,6 +322,7 @@ impl ExpressionIndex {
             Some((index.method().to_owned(), key.class.map(|class| class.name)))
         };
         let same = pg::binding::same_expression;
+
         shape(self) == shape(other)
             && (self.method(), self.nulls_distinct) == (other.method(), other.nulls_distinct)
             && self.exclusion == other.exclusion
@@ -425,6 +427,7 @@ impl TableDescriptor {
         self.columns = kept_positions.iter().map(|at| self.columns[*at].clone()).collect();
         self.key = self.key.iter().filter_map(place).collect();
         let id = self.id;
+
         self.indexes.retain(|index| index.positions().all(|at| kept_positions.contains(&at)));
         for column in self.indexes.iter_mut().flat_map(|index| &mut index.columns) {
             column.at = place(&column.at).unwrap_or_default();
@@ -432,17 +435,15 @@ impl TableDescriptor {
         for at in self.indexes.iter_mut().flat_map(|index| &mut index.included) {
             *at = place(at).unwrap_or_default();
         }
+
         self.foreign_keys.retain_mut(|key| {
             let Some(columns) = all(&key.columns) else { return false };
             key.columns = columns;
-            match (key.parent == id).then(|| all(&key.referenced)) {
-                None => true,
-                Some(None) => false,
-                Some(Some(referenced)) => {
-                    key.referenced = referenced;
-                    true
-                }
+            if key.parent == id {
+                let Some(referenced) = all(&key.referenced) else { return false };
+                key.referenced = referenced;
             }
+            true
         });
         self
     }

@@ -240,6 +240,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             only_pruned,
             exclusion,
         } = record;
+
         let exclusion = exclusion.map(|ExclusionRecord { operators, deferral, key }| {
             let key = [TemporalKey::Unique, TemporalKey::Primary].into_iter().find(|kind| *kind as u32 == key);
             let deferral = Deferral::numbered(deferral).filter(|_| operators.len() == keys.len());
@@ -248,6 +249,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             SqlResult::Ok(crate::descriptor::Exclusion { operators, deferral, key })
         });
         let exclusion = exclusion.transpose()?;
+
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
             let pg_type = PgType::of_column(type_oid);
             let pg_type = pg_type.ok_or_else(|| corruption_error(format!("index {name} has type oid {type_oid}")))?;
@@ -256,6 +258,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
         let entries = IndexEntryKind::try_from(entries);
         let entries = entries.map_err(|_| corruption_error(format!("index {name} has entries of no known kind")))?;
+
         Ok(ExpressionIndex {
             id,
             name,
@@ -411,6 +414,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         is_virtual: column.is_virtual,
         collator: column.collator.map(Collator::stored),
     };
+
     let record = TableRecord {
         id: table.id,
         storage_id: table.storage_id,
@@ -474,6 +478,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     if record.increment == 0 || record.cache < 1 || record.min > record.max {
         return Err(corruption_error(format!("sequence {} can have no values", record.name)));
     }
+
     Ok(Arc::new(SequenceDescriptor {
         id: record.id,
         value_id: record.value_id,
@@ -502,6 +507,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = TableRelationships::from(record.family.unwrap_or_default());
     family.remove_annotations(AnnotationKind::CollatorVersion, |version| version == KEY_VERSION);
+
     let column = |column: ColumnRecord| {
         let pg_type = PgType::of_column(column.type_oid)
             .ok_or_else(|| corruption_error(format!("column {} has type oid {}", column.name, column.type_oid)))?;
@@ -525,15 +531,18 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         })
     };
     let columns: Vec<ColumnDescriptor> = record.columns.into_iter().map(column).collect::<SqlResult<_>>()?;
+
     let key: Vec<usize> = record.key.into_iter().map(|at| at as usize).collect();
     if key.is_empty() || key.iter().any(|at| *at >= columns.len()) {
         return Err(corruption_error("its key names no column"));
     }
+
     let indexes = record.indexes.into_iter().map(IndexDescriptor::try_from).collect::<SqlResult<Vec<_>>>()?;
     let unknown = |index: &IndexDescriptor| index.positions().any(|at| at >= columns.len());
     if indexes.iter().any(|index| index.columns.is_empty() || unknown(index)) {
         return Err(corruption_error("an index names no column"));
     }
+
     let foreign_keys =
         record.foreign_keys.into_iter().map(|key| key.into_descriptor(columns.len())).collect::<SqlResult<_>>()?;
     let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
@@ -685,6 +694,7 @@ mod tests {
             expression_indexes: vec![expression_index()],
         };
         table.name_not_nulls(|_| false);
+
         let bytes = encode(&table);
         assert_eq!(*decode(&bytes).unwrap(), table);
         assert!(decode(&bytes[..bytes.len() - 1]).is_err());

@@ -43,6 +43,7 @@ impl CatalogSnapshot {
             self.check_no_user_default(method, type_oid)?;
             return self.class_of_stored_key(method, type_oid, None);
         };
+
         let mut path = Vec::from_iter(self.searched().schemas());
         if !path.contains(&PG_CATALOG) {
             path.insert(0, PG_CATALOG);
@@ -58,7 +59,10 @@ impl CatalogSnapshot {
                 return self.class_of_stored_key(method, type_oid, Some(explicit_class));
             }
         }
-        explicit_class.schema.iter().try_for_each(|schema| self.securable_schema(schema).map(drop))?;
+
+        if let Some(schema) = &explicit_class.schema {
+            self.securable_schema(schema)?;
+        }
         Err(undefined_class_error(method, explicit_class))
     }
 
@@ -80,6 +84,7 @@ impl CatalogSnapshot {
                 .ok_or_else(|| undefined_class_error(method, explicit_class))?,
             None => default.ok_or_else(|| index_classes::no_default(method, type_oid))?,
         };
+
         class.check_input(type_oid)?;
         Ok(KeyClass {
             class,

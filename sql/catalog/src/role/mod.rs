@@ -304,17 +304,17 @@ impl Roles {
     }
     /// Like [`Roles::reached`], following the memberships that pass `test`.
     pub fn reached_through(&self, member: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
-        let mut found = vec![member];
+        let mut roles = vec![member];
         let mut at = 0;
-        while let Some(&member) = found.get(at) {
+        while let Some(&member) = roles.get(at) {
             at += 1;
             for membership in self.all_memberships().filter(|candidate| candidate.member == member) {
-                if !found.contains(&membership.role) && test(&membership) {
-                    found.push(membership.role);
+                if !roles.contains(&membership.role) && test(&membership) {
+                    roles.push(membership.role);
                 }
             }
         }
-        found
+        roles
     }
     /// Returns true if `member` itself was granted the ADMIN option on `role`.
     pub fn is_direct_admin(&self, member: u32, role: u32) -> bool {

@@ -46,6 +46,7 @@ impl ReferencedRoutines {
         let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
+
         callable.relations.retain(|(oid, ..)| *oid != oids::oid_of(table.id));
         if callable.direct_ids.contains(&table.id) {
             callable.relations.push((oids::oid_of(table.id), table.schema.clone(), table.name.clone()));
@@ -56,16 +57,21 @@ impl ReferencedRoutines {
 
 /// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
 fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
-    let mut found = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
-    objects.filter(|object| is_callable(object)).for_each(|object| found.visit_object(object));
+    let mut collector = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
+    for object in objects.filter(|object| is_callable(object)) {
+        collector.visit_object(object);
+    }
+
     // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
     // the list, because a string body is parsed only when it runs.
     let mut next = 0;
-    while let Some(caller) = found.ordered.get(next).cloned() {
-        caller.statements.iter().for_each(|text| found.visit_text(text));
+    while let Some(caller) = collector.ordered.get(next).cloned() {
+        for text in &caller.statements {
+            collector.visit_text(text);
+        }
         next += 1;
     }
-    found.ordered
+    collector.ordered
 }
 
 struct CalleeCollector<'a> {
@@ -146,10 +152,12 @@ mod tests {
             };
             Arc::new(object)
         };
+
         let mut catalog = CatalogSnapshot::default();
         for object in [function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")] {
             catalog.put_object(object);
         }
+
         let called = |text: &str| {
             ReferencedRoutines::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>()
         };

@@ -168,6 +168,7 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
         if counter(&txn, CATALOG_VERSION).await?.is_some() {
             return Ok(());
         }
+
         txn.insert(id_key(COUNTERS, CATALOG_VERSION), 1u64.to_be_bytes().to_vec())?;
         txn.insert(id_key(COUNTERS, NEXT_ID), u64::from(FIRST_USER_TABLE).to_be_bytes().to_vec())?;
         match commit(&txn).await {
@@ -284,6 +285,7 @@ pub async fn write(
     let mut others = Vec::from_iter(catalog_writes(&changes).into_iter().map(|row| row.key));
     others.push(journal::entry_key(known_catalog.version + 1));
     others.extend(garbage::note_keys(&changes));
+
     let is_statistics =
         |id: &&u32| known_catalog.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
     let statistics = changes.dropped_objects.iter().filter(is_statistics);
@@ -292,14 +294,18 @@ pub async fn write(
     statistics.extend(partitioned.map(|table| statistics_key(PARTITIONED_ROWS, table.id)));
     others.extend(statistics.iter().cloned());
     others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
+
+    // The version's lock serializes catalog changes, so what is checked below stays true until the commit.
     let mut stored =
         lock_and_read(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
     let newest = decode_version(stored.next().flatten())?;
+
     for (table, record) in tables.into_iter().zip(stored) {
         let mut holders = table_locks::decode_holders(record)?;
         holders.retain(|holder| holder.session != session);
         table_locks::put(txn, table, &holders)?;
     }
+
     if newest == known_catalog.version {
         changes.rebase(known_catalog);
         changes.check_conflicts(known_catalog)?;
@@ -312,10 +318,15 @@ pub async fn write(
         changes.check_conflicts(&catalog)?;
         lock_and_read(txn, vec![journal::entry_key(newest + 1)]).await?;
     }
+
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
     let version = journal::write(txn, newest + 1, catalog_writes(&changes))?;
-    changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
-    statistics.into_iter().try_for_each(|key| txn.delete(key))?;
+    for id in &changes.ended_values {
+        txn.delete(id_key(SEQUENCE_VALUES, *id))?;
+    }
+    for key in statistics {
+        txn.delete(key)?;
+    }
     garbage::put(txn, owner, &changes)?;
     Ok(version)
 }

@@ -97,6 +97,7 @@ async fn draw_in_transaction(client: &Client, sequence: &Sequence, count: u64) -
         let sequence = newest_descriptor(&txn, sequence).await?;
         let (block, value) = sequence.advance(stored_value(&txn, &sequence).await?, count)?;
         txn.put(value_key(&sequence), value.encode())?;
+
         match commit(&txn).await {
             Ok(_) => return Ok(Draw { block, id: None }),
             // Retry after an unknown commit outcome too. If that commit succeeded, the sequence just gets a gap.
@@ -114,6 +115,7 @@ pub async fn give_back(client: &Client, sequence: &Sequence, draw: Draw, unused:
         client.call_sequence(SequenceRequest { give_back: draw.id, ..request(sequence, unused) }).await?;
         return Ok(());
     }
+
     let txn = client.begin().await?;
     let is_same = newest_descriptor(&txn, sequence).await?.version == sequence.version;
     if is_same && stored_value(&txn, sequence).await? == draw.block.end() {

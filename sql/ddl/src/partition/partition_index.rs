@@ -63,11 +63,12 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
             computed.chain(index.on_expressions.and_then(|expression_index| expression_index.predicate.clone())),
         )
     };
+
     let ours = expressions(index);
     let theirs = expressions(above);
     shape(index) == shape(above)
-        && index.on_expressions.and_then(|own| own.exclusion.as_ref())
-            == above.on_expressions.and_then(|own| own.exclusion.as_ref())
+        && index.on_expressions.and_then(|expression_index| expression_index.exclusion.as_ref())
+            == above.on_expressions.and_then(|expression_index| expression_index.exclusion.as_ref())
         && ours.len() == theirs.len()
         && ours.iter().zip(&theirs).all(|(one, other)| pg::binding::same_expression(one, other))
 }
@@ -111,26 +112,28 @@ pub(crate) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink,
 
 /// Runs CREATE INDEX. Returns a notice for the client, if there is one.
 pub async fn create(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     create: &CreateIndex,
 ) -> SqlResult<Option<SqlError>> {
     let table =
         pending.catalog.relation(&create.table).ok().cloned().filter(|table| table.family.partitioned_by.is_some());
-    let Some(table) = table else { return index::create(place.gateway, pending, create, place.transaction).await };
+    let Some(table) = table else { return index::create(scope.gateway, pending, create, scope.transaction).await };
     if create.concurrently && !table.is_temporary() {
         let message = format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+
     let create = CreateIndex { concurrently: false, ..create.clone() };
-    let notice = index::create(place.gateway, pending, &create, place.transaction).await?;
-    propagate_new_indexes(place, pending, &table, create.only).await.map(|()| notice)
+    let notice = index::create(scope.gateway, pending, &create, scope.transaction).await?;
+    propagate_new_indexes(scope, pending, &table, create.only).await?;
+    Ok(notice)
 }
 
 /// Gives the partitions of a table an index for each one that the table did not have as `before`. With `only` they get
 /// none, and the new indexes are invalid.
 pub(crate) fn propagate_new_indexes<'a>(
-    place: DdlScope<'a>,
+    scope: DdlScope<'a>,
     pending: &'a mut PendingDdl,
     before: &'a TableDescriptor,
     only: bool,
@@ -142,6 +145,7 @@ pub(crate) fn propagate_new_indexes<'a>(
         if added.is_empty() || before.family.partitioned_by.is_none() {
             return Ok(());
         }
+
         partition::check_keys(pending, before.id)?;
         // A new primary key has the id of a dropped one, but must not take over its `relhassubclass`.
         if added.contains(&PRIMARY_INDEX) {
@@ -150,16 +154,18 @@ pub(crate) fn propagate_new_indexes<'a>(
                 new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None)
             });
         }
+
         let mut incomplete = Vec::new();
         for id in before.family.children.clone() {
             for above in added.clone() {
                 let is_valid = !only
-                    && attach_or_create_index(place, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
+                    && attach_or_create_index(scope, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
                 if !is_valid && !incomplete.contains(&above) {
                     incomplete.push(above);
                 }
             }
         }
+
         for index in incomplete {
             let table = current_table(pending, before.id)?;
             set_incomplete(pending, &table, index, true);
@@ -170,18 +176,18 @@ pub(crate) fn propagate_new_indexes<'a>(
 
 /// Gives a table that has just become a partition of `parent` an index for each of the parent's.
 pub(crate) async fn inherit_indexes(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: u32,
     parent: u32,
-    occasion: IndexCloneReason,
+    reason: IndexCloneReason,
 ) -> SqlResult<()> {
     let partition = current_table(pending, table)?;
     update_descriptor(pending, &partition, |new| new.store_index_links(&[]));
 
     let indexes = current_table(pending, parent)?.index_ids();
     for above in indexes {
-        attach_or_create_index(place, pending, table, parent, above, occasion).await?;
+        attach_or_create_index(scope, pending, table, parent, above, reason).await?;
     }
     Ok(())
 }
@@ -189,36 +195,38 @@ pub(crate) async fn inherit_indexes(
 /// Attaches a fitting index of a partition to the index `above` of its parent, and creates one if there is none.
 /// Returns whether the attached index is valid.
 async fn attach_or_create_index(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: u32,
     parent: u32,
     above: u32,
-    occasion: IndexCloneReason,
+    reason: IndexCloneReason,
 ) -> SqlResult<bool> {
     let table = current_table(pending, table)?;
     let parent = current_table(pending, parent)?;
     let links = index_links(&pending.catalog, &table);
-    let found = table.index_ids().into_iter().find(|&index_id| {
+    let existing_id = table.index_ids().into_iter().find(|&index_id| {
         links.iter().all(|link| link.own != index_id || link.above == above)
             && matches_parent_index(&table, &parent, IndexLink { own: index_id, above })
             && (table.is_key_index(index_id) || !parent.is_key_index(above))
-            && (table.is_valid_index(index_id) || occasion != IndexCloneReason::Attach)
+            && (table.is_valid_index(index_id) || reason != IndexCloneReason::Attach)
             && nullable_key_column(&table, &parent, above).is_none()
     });
-    let index_id = match found {
+    let index_id = match existing_id {
         Some(index_id) => index_id,
-        None => Box::pin(clone_parent_index(place, pending, &table, &parent, above)).await?,
+        None => Box::pin(clone_parent_index(scope, pending, &table, &parent, above)).await?,
     };
-    let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
+
+    let is_copy = existing_id.is_none() || reason == IndexCloneReason::NewPartition;
     if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
         let now = current_table(pending, table.id)?;
         let names = Some(names.to_owned());
         update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
     }
-    if found.is_none() {
-        propagate_new_indexes(place, pending, &table, false).await?;
+    if existing_id.is_none() {
+        propagate_new_indexes(scope, pending, &table, false).await?;
     }
+
     let table = current_table(pending, table.id)?;
     add_link(pending, &table, IndexLink { own: index_id, above }, is_copy);
     Ok(table.is_valid_index(index_id))
@@ -241,6 +249,7 @@ pub(crate) fn name_of_copy(
         let derived = key.and_then(|key| analyzer::table::column_name(&key.expr));
         index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
     }
+
     let label = match original.on_expressions {
         Some(index) => index::expression_index::name_label(index.exclusion_clause().as_ref()),
         None if parent.is_key_index(above) => "key",
@@ -253,7 +262,7 @@ pub(crate) fn name_of_copy(
 
 /// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.
 pub(crate) async fn clone_parent_index(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     parent: &Table,
@@ -263,17 +272,19 @@ pub(crate) async fn clone_parent_index(
     original.primary_key.take_if(|_| above != PRIMARY_INDEX);
     original.indexes.retain(|index| index.id == above);
     original.expression_indexes.retain(|index| index.id == above);
+
     let name = name_of_copy(&pending.catalog, table, parent, above);
     let key = definition::key_constraint_clauses(&original).next();
     if let Some(mut key) = key {
         key.name.clone_from(&name);
-        constraint::add(place.gateway, pending, table, &Constraint::Key(key), false, place.transaction).await?;
+        constraint::add(scope.gateway, pending, table, &Constraint::Key(key), false, scope.transaction).await?;
     }
     let statements = definition::indexes(&original, &RelationName::qualified(&table.schema, &table.name))?;
     for mut statement in statements {
         statement.name.clone_from(&name);
-        index::create(place.gateway, pending, &statement, place.transaction).await?;
+        index::create(scope.gateway, pending, &statement, scope.transaction).await?;
     }
+
     let table = current_table(pending, table.id)?;
     name.and_then(|name| table.index_id(&name)).ok_or_else(|| SqlError::internal("a partition has not got its index"))
 }
@@ -296,6 +307,7 @@ pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationNam
     let link = IndexLink { own: own_id, above: above_id };
     let links = index_links(&catalog, &table);
     let is_partition = catalog.partitioned(table.id).is_some_and(|current_parent| current_parent.id == parent.id);
+
     let own_name = &name.name;
     let above = &above.name;
     let in_use = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -334,6 +346,7 @@ fn validate_partitioned_index(pending: &mut PendingDdl, table: u32, index: u32) 
     if !table.family.children.iter().filter_map(|id| catalog.by_id(*id)).all(is_covered) {
         return Ok(());
     }
+
     if !table.is_valid_index(index) {
         set_incomplete(pending, &table, index, false);
     }

@@ -43,10 +43,15 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if let PublicationAction::Create(members, parameters) = &statement.action {
-        return create(gateway, pending, statement, members.as_ref(), *parameters).await.map(|()| Vec::new());
+        create(gateway, pending, statement, members.as_ref(), *parameters).await?;
+        return Ok(Vec::new());
     }
+
     let object = catalog.unqualified(Class::Publication, &statement.name)?;
-    Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
+    if let Some(securable) = Securable::object(object) {
+        catalog.check_owner(&securable)?;
+    }
+
     let mut publication = object.publication().cloned().unwrap_or_default();
     let mut name = object.name.clone();
     match &statement.action {
@@ -69,6 +74,7 @@ pub async fn run(
             put_members(gateway, pending, object, members, statement).await?;
         }
     }
+
     // Each change makes a new version of the publication, so that two concurrent ones conflict.
     pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::Publication(publication)) }));
     Ok(Vec::new())
@@ -95,11 +101,13 @@ async fn create(
         return Err(denied(format!("must be superuser to create FOR {scope} publication")));
     }
     check_name_unused(&catalog, Class::Publication, &statement.name)?;
+
     let mut properties = Publication { all_tables: members.is_none(), ..Publication::default() };
     set_parameters(
         &mut properties,
         PublicationParameters { publish: parameters.publish.or(Some([true; 4])), ..parameters },
     );
+
     let id = gateway.new_ids(1).await?;
     let properties = Some(Properties::Publication(properties));
     let object =
@@ -158,9 +166,9 @@ fn check_members(catalog: &CatalogSnapshot, object: &Object, members: &MemberLis
 /// Returns the table that a clause names. Fails with 42501 unless the user owns it, and with 22023 for a relation that
 /// cannot be published.
 fn resolve_publishable_table<'a>(catalog: &'a CatalogSnapshot, clause: &TableClause) -> SqlResult<&'a Table> {
-    let found = catalog.securable_relation(&clause.name.pair())?;
-    catalog.check_owner(&found)?;
-    let kinds = match (found.class, catalog.table_with(found.oid)) {
+    let relation = catalog.securable_relation(&clause.name.pair())?;
+    catalog.check_owner(&relation)?;
+    let kinds = match (relation.class, catalog.table_with(relation.oid)) {
         (Class::Table, Some(table)) if table.is_publishable() => return Ok(table),
         (Class::Table, Some(table)) if table.is_temporary() => "temporary tables".to_owned(),
         (Class::Table, Some(_)) => "unlogged tables".to_owned(),
@@ -168,7 +176,7 @@ fn resolve_publishable_table<'a>(catalog: &'a CatalogSnapshot, clause: &TableCla
         (Class::Index, _) => "indexes".to_owned(),
         (other, _) => format!("{}s", other.noun()),
     };
-    let message = format!("cannot add relation \"{}\" to publication", found.name);
+    let message = format!("cannot add relation \"{}\" to publication", relation.name);
     Err(invalid_parameter_error(message, format!("This operation is not supported for {kinds}.")))
 }
 
@@ -179,36 +187,37 @@ fn resolve_tables<'a, 'c>(
     clauses: &'c [TableClause],
     resolve: impl Fn(&TableClause) -> SqlResult<&'a Table>,
 ) -> SqlResult<Vec<(&'a Table, &'c TableClause)>> {
-    let mut found: Vec<(&Table, &TableClause)> = Vec::new();
+    let mut tables: Vec<(&Table, &TableClause)> = Vec::new();
     for clause in clauses {
         let table = resolve(clause)?;
         let is_alone = clause.only || table.family.partitioned_by.is_some();
         for member in if is_alone { vec![table] } else { catalog.descendants(table.id) } {
-            let conflict =
-                match found.iter().find(|(candidate, _)| candidate.id == member.id).map(|(_, earlier)| *earlier) {
-                    Some(earlier) if earlier.filter.is_some() || clause.filter.is_some() => "WHERE clauses",
-                    Some(earlier) if !earlier.columns.is_empty() || !clause.columns.is_empty() => "column lists",
-                    Some(_) => continue,
-                    None => {
-                        let name = analyzer::ddl::RelationName::qualified(&member.schema, &member.name);
-                        let is_named = member.id == table.id;
-                        found.push((
-                            if is_named { table } else { resolve(&TableClause { name, ..clause.clone() })? },
-                            clause,
-                        ));
-                        continue;
-                    }
-                };
+            let conflict = match tables
+                .iter()
+                .find(|(candidate, _)| candidate.id == member.id)
+                .map(|(_, earlier)| *earlier)
+            {
+                Some(earlier) if earlier.filter.is_some() || clause.filter.is_some() => "WHERE clauses",
+                Some(earlier) if !earlier.columns.is_empty() || !clause.columns.is_empty() => "column lists",
+                Some(_) => continue,
+                None => {
+                    let name = analyzer::ddl::RelationName::qualified(&member.schema, &member.name);
+                    let resolved =
+                        if member.id == table.id { table } else { resolve(&TableClause { name, ..clause.clone() })? };
+                    tables.push((resolved, clause));
+                    continue;
+                }
+            };
             let message = format!("conflicting or redundant {conflict} for table \"{}\"", member.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
     }
-    Ok(found)
+    Ok(tables)
 }
 
 /// Returns the listed schemas, each once. Fails with 3F000 for an unknown one.
 fn resolve_schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult<Vec<Securable>> {
-    let mut found = Vec::new();
+    let mut schemas = Vec::new();
     for name in &members.schemas {
         let none = || SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected for CURRENT_SCHEMA");
         let schema = catalog.securable_schema(name.as_ref().or(catalog.searched().path.first()).ok_or_else(none)?)?;
@@ -216,17 +225,18 @@ fn resolve_schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult
             let message = format!("cannot add schema \"{}\" to publication", schema.name);
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        if !found.contains(&schema) {
-            found.push(schema);
+        if !schemas.contains(&schema) {
+            schemas.push(schema);
         }
     }
-    Ok(found)
+    Ok(schemas)
 }
 
 fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &MemberList) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let absent = |message: String| SqlError::new(SqlState::UNDEFINED_OBJECT, message + " not part of the publication");
     let schemas = resolve_schemas(&catalog, members)?;
+
     for (table, clause) in resolve_tables(&catalog, &members.tables, |clause| catalog.relation(&clause.name))? {
         if !clause.columns.is_empty() {
             return Err(SqlError::syntax("column list must not be specified in ALTER PUBLICATION ... DROP"));
@@ -238,6 +248,7 @@ fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &Member
         }
         pending.drop_object(member.id);
     }
+
     for Securable { name, .. } in schemas {
         let member = catalog.listed_schemas(publication.id).find(|schema| schema.schema == name);
         pending.drop_object(member.ok_or_else(|| absent(format!("tables from schema \"{name}\" are")))?.id);
@@ -270,6 +281,7 @@ async fn put_members(
             _ => {}
         }
     }
+
     let has_columns = pending.catalog.listed_tables(publication.id).any(|(.., listed)| !listed.columns.is_empty());
     if has_columns && !members.schemas.is_empty() {
         return Err(invalid_parameter_error(
@@ -277,6 +289,7 @@ async fn put_members(
             "Schemas cannot be added if any tables that specify a column list are already part of the publication.",
         ));
     }
+
     let first = if new.is_empty() { 0 } else { gateway.new_ids(new.len() as u32).await? };
     let numbered =
         |(member, id): (ObjectDescriptor, u32)| Arc::new(ObjectDescriptor { id, name: id.to_string(), ..member });
@@ -297,6 +310,7 @@ fn new_members(
         objects: vec![publication.id],
         ..ObjectDescriptor::with_properties(0, kind, String::new(), properties)
     };
+
     let schemas = resolve_schemas(catalog, members)?;
     let keeps_schemas = matches!(statement.action, PublicationAction::Add(_));
     let has_schemas = !schemas.is_empty() || (keeps_schemas && catalog.listed_schemas(publication.id).next().is_some());
@@ -315,6 +329,7 @@ fn new_members(
         let new_member = member(ObjectKind::PublishedTable, Some(Properties::PublishedTable(listed)));
         new.push(ObjectDescriptor { tables: vec![table.id], ..new_member });
     }
+
     for Securable { name, .. } in schemas {
         let message = format!("cannot add schema \"{name}\" to publication");
         if name == PG_CATALOG {
@@ -337,6 +352,7 @@ fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_
             "WHERE clause cannot be used for a partitioned table when publish_via_partition_root is false.",
         ));
     }
+
     let place = match (has_schemas, is_ignored) {
         _ if clause.columns.is_empty() => return Ok(()),
         (true, _) => "in publications containing FOR TABLES IN SCHEMA elements",
@@ -360,6 +376,7 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
         if SYSTEM_COLUMNS.contains(&name.as_str()) {
             return refusal(SqlState::INVALID_COLUMN_REFERENCE, "cannot use system");
         }
+
         let column = &table.columns[table.place_of(name)?];
         if column.is_virtual {
             return refusal(SqlState::INVALID_COLUMN_REFERENCE, "cannot use virtual generated");
@@ -396,20 +413,21 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
                 return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_detail("Unlogged relations cannot be replicated."));
             }
+
             let mut filter = listed.filter.clone();
-            for was in old
+            for old_column in old
                 .columns
                 .iter()
                 .filter(|column| listed.columns.contains(&column.id) || listed.filter_columns.contains(&column.id))
             {
-                let Some(now) = table.columns.iter().find(|column| column.id == was.id) else { continue };
-                if now.column_type != was.column_type {
+                let Some(now) = table.columns.iter().find(|column| column.id == old_column.id) else { continue };
+                if now.column_type != old_column.column_type {
                     let description = member.own_address().map(|address| before.described(address)).unwrap_or_default();
                     let message = "cannot alter type of a column used by a publication WHERE clause";
                     return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                        .with_detail(format!("{description} depends on column \"{}\"", was.name)));
+                        .with_detail(format!("{description} depends on column \"{}\"", old_column.name)));
                 }
-                if let Some(text) = listed.filter.as_ref().filter(|_| now.name != was.name) {
+                if let Some(text) = listed.filter.as_ref().filter(|_| now.name != old_column.name) {
                     filter = Some(before.rebound_expression(old, text, &pending.catalog)?);
                 }
             }
@@ -418,6 +436,9 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             }
         }
     }
-    changed.into_iter().for_each(|member| pending.put_object(Arc::new(member)));
+
+    for member in changed {
+        pending.put_object(Arc::new(member));
+    }
     Ok(())
 }

@@ -72,7 +72,8 @@ impl AlterScope<'_> {
         use analyzer::ddl::AlterAction as A;
         let &AlterScope { gateway, transaction, session_snapshot, only, .. } = self;
         let catalog = Arc::clone(&pending.catalog);
-        let place = DdlScope { gateway, transaction, session_snapshot };
+        let scope = DdlScope { gateway, transaction, session_snapshot };
+
         let mut notices = Vec::new();
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {
@@ -102,21 +103,22 @@ impl AlterScope<'_> {
                 notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
             }
             A::Attach(other, bound, at) => {
-                Box::pin(partition::attach(place, pending, table, catalog.relation(other)?, (bound, *at))).await?
+                Box::pin(partition::attach(scope, pending, table, catalog.relation(other)?, (bound, *at))).await?
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
                 crate::partition::check_partitioned(table, crate::partition::detach::action_name(*mode))?;
-                Box::pin(crate::partition::detach::run(place, pending, table, catalog.relation(partition)?, *mode))
+                Box::pin(crate::partition::detach::run(scope, pending, table, catalog.relation(partition)?, *mode))
                     .await?
             }
-            A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
+            A::Inherit(parent) => partition::inherit(scope, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::OfType(type_name) => super::typed_table::set_type(pending, table, type_name.as_ref())?,
             A::SwitchRule(name, state) => action::set_rule_enabled(pending, table, name, *state)?,
             A::SwitchTriggers(which, verb) => action::set_triggers_enabled(pending, table, which, verb, only)?,
             A::Hint(hint) => set_hint(pending, table, hint)?,
         }
+
         if matches!(
             operation,
             A::AddColumn { .. }
@@ -129,7 +131,7 @@ impl AlterScope<'_> {
             object::follow(pending, table)?;
         }
         if matches!(operation, A::AddColumn { .. }) {
-            Box::pin(crate::object::stored_type::rewrite_row_type_users(place, pending, &catalog, table.id)).await?;
+            Box::pin(crate::object::stored_type::rewrite_row_type_users(scope, pending, &catalog, table.id)).await?;
         }
         Ok(notices)
     }
@@ -151,6 +153,7 @@ impl AlterScope<'_> {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
             return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
         }
+
         let mut new = foreign_key::next(table);
         new.next_column_id += 1;
         new.columns.push(column);
@@ -174,6 +177,7 @@ impl AlterScope<'_> {
         if let Some(text) = new.columns[at].generated.clone() {
             return self.fill_generated(pending, table, new, &text).await;
         }
+
         let source = match draws {
             Some(draws) => {
                 let is_named = matches!(draws, DefaultSequence::Named(_));
@@ -186,6 +190,7 @@ impl AlterScope<'_> {
             }
             None => None,
         };
+
         let source = match (source, new.columns[at].default.clone()) {
             (Some(source), _) => Some(source),
             // The column has no default of its own, but its type is a domain, which may have a default and constraints.
@@ -204,6 +209,7 @@ impl AlterScope<'_> {
                 self.per_row_default_source(&mut new, default, false)?
             }
         };
+
         let Some(source) = source else {
             if !new.columns[at].nullable && new.columns[at].missing.is_none() {
                 let reader = self.transaction.reader(self.gateway, &[table]).await?;
@@ -212,6 +218,7 @@ impl AlterScope<'_> {
             pending.put(Arc::new(new));
             return Ok(());
         };
+
         let sources = (0..at).map(Source::Column).chain([source]).collect();
         let change = Rewrite { new, sources, checks: Vec::new() };
         rewrite(self.gateway, pending, table, change, self.transaction).await
@@ -270,6 +277,7 @@ impl AlterScope<'_> {
         if column.generated.is_none() {
             return Err(action::wrong_column_kind_error(table, &column.name, "a generated column"));
         }
+
         let catalog = Arc::clone(&pending.catalog);
         let is_published =
             catalog.publications().any(|(object, _)| catalog.listed_table(object.id, table.id).is_some());
@@ -281,12 +289,14 @@ impl AlterScope<'_> {
             );
             return Err(action::virtual_column_error(table, &column.name, &message));
         }
+
         let mut new = foreign_key::next(table);
         new.columns[at].generated = Some(text.to_owned());
         default::bind(pending, &mut new, at, Position::default())?;
         if column.is_virtual {
             return self.put_virtual(pending, new, at).await;
         }
+
         super::row_type::check_unused(table, &catalog)?;
         let bound = new.columns[at].generated.as_deref().unwrap_or_default();
         let computed = Expression::assigned(bound, &new, &new.columns[at])?;
@@ -330,6 +340,7 @@ impl AlterScope<'_> {
         let mut new = foreign_key::next(table);
         let column = &mut new.columns[at];
         check_default_alterable(table, column, operation)?;
+
         match operation {
             ColumnAction::SetNotNull | ColumnAction::DropNotNull => {
                 return Err(SqlError::internal("NOT NULL of a table is changed apart from its children"));
@@ -349,11 +360,13 @@ impl AlterScope<'_> {
                 new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             }
             ColumnAction::SetIdentity(options) => {
-                return action::set_identity(self.gateway, pending, table, at, options).await.map(|()| None);
+                action::set_identity(self.gateway, pending, table, at, options).await?;
+                return Ok(None);
             }
             ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
             ColumnAction::SetExpression(text) => {
-                return self.set_expression(pending, table, at, text).await.map(|()| None);
+                self.set_expression(pending, table, at, text).await?;
+                return Ok(None);
             }
             ColumnAction::DropExpression { if_exists } => {
                 return action::drop_expression(pending, table, name, *if_exists, self.only);
@@ -367,6 +380,7 @@ impl AlterScope<'_> {
                 self.set_sequence_default(pending, &mut new, at, draws).await?;
             }
         }
+
         pending.put(Arc::new(new));
         Ok(None)
     }
@@ -386,6 +400,7 @@ impl AlterScope<'_> {
         super::row_type::check_not_recursive(table, to, &pending.catalog)?;
         super::row_type::check_unused(table, &pending.catalog)?;
         check_column_unused(&pending.catalog, table, at)?;
+
         let column = &table.columns[at];
         if column.generated.is_some() && using.is_some() {
             return Err(SqlError::new(
@@ -394,17 +409,22 @@ impl AlterScope<'_> {
             )
             .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
         }
+
         let mut new = foreign_key::next(table);
         new.annotate(AnnotationKind::TypeChange, column.id, Some(new.version.to_string()));
         if from == to && using.is_none() && collate.is_none() && table.declared_collation(column).is_none() {
             pending.put(Arc::new(new));
             return Ok(());
         }
-        if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
+
+        if let Some(sequence) =
+            column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned()
+        {
             column::check_identity_type(to)?;
             let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
-            crate::object::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
+            crate::object::sequence::set_options(self.gateway, pending, &sequence, &options).await?;
         }
+
         if from.pg_type != to.pg_type {
             crate::expressions::keep_constants(&pending.catalog, &mut new, at)?;
         }
@@ -412,6 +432,7 @@ impl AlterScope<'_> {
         collation::set(&pending.catalog, &mut new, at, collate)?;
         new.annotate(AnnotationKind::Storage, column.id, None);
         new.annotate(AnnotationKind::Compression, column.id, None);
+
         if let Some(text) = &new.columns[at].generated {
             let clause = default::clause(&new.columns[at], Position::default());
             pending.catalog.analyze_clause(&new, clause, text, &pg::SessionSnapshot::without_path())?;
@@ -419,7 +440,9 @@ impl AlterScope<'_> {
         if column.is_virtual {
             // No stored value changes. A rewrite only tests the constraints again.
             crate::expressions::follow_type(pending, table, &mut new, at)?;
-            new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
+            for check in &new.checks {
+                Expression::check(&check.expr, &new)?;
+            }
             let is_checked = new.checks.iter().any(|check| new.read_by(&check.expr).contains(&at));
             self.conversions.add(table, at, Source::Column(at), is_checked || !column.nullable);
             pending.put(Arc::new(new));
@@ -440,20 +463,26 @@ impl AlterScope<'_> {
         let column = &table.columns[at];
         let from = table.columns[at].column_type;
         let to = new.columns[at].column_type;
+
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {
             column::indexable(&new.columns[at])?;
         }
+
         let converted = compile_conversion(pending, &self.conversions.stored_descriptor(table), &mut new, at, using)?;
         crate::expressions::follow_type(pending, table, &mut new, at)?;
-        new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
+        for check in &new.checks {
+            Expression::check(&check.expr, &new)?;
+        }
+
         let keeps_rows = using.is_none()
             && !indexed
             && !needs_reevaluation(table, &new, at)
             && column.missing.is_none()
             && is_storage_compatible(from, to);
         let keeps_values = using.is_none() && super::rewrite_reason::is_binary_compatible(from, to, true);
+
         if let Some(stored) = new.columns[at].missing.take()
             && keeps_values
         {
@@ -461,15 +490,17 @@ impl AlterScope<'_> {
             row[at] = value_of(&stored, from)?;
             set_missing_value(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
         }
-        let source = match using.is_none() && is_binary_coercible(from, to) {
-            true => Source::Column(at),
+
+        let source = if using.is_none() && is_binary_coercible(from, to) {
+            Source::Column(at)
+        } else if keeps_values && from.pg_type == PgType::Numeric && to.is_opaque() {
             // PostgreSQL does not rewrite the table for this change, so an older snapshot must not find it empty.
-            false if keeps_values && from.pg_type == PgType::Numeric && to.is_opaque() => {
-                let encode = move |old: &Datum| values::datum(values::value(old, from)?, PgType::Numeric.plain());
-                Source::Mapped(at, Arc::new(encode))
-            }
-            false => Source::Computed(Arc::new(converted)),
+            let encode = move |old: &Datum| values::datum(values::value(old, from)?, PgType::Numeric.plain());
+            Source::Mapped(at, Arc::new(encode))
+        } else {
+            Source::Computed(Arc::new(converted))
         };
+
         self.conversions.add(table, at, source, !keeps_rows);
         pending.put(Arc::new(new));
         Ok(())
@@ -490,12 +521,14 @@ fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &analyzer::ddl::Hint)
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("This operation is not supported for partitioned tables."));
     }
+
     let mut new = foreign_key::next(table);
     hint::alter(&mut new, &table.name, hint)?;
     if let analyzer::ddl::Hint::Parameters(parameters) = hint {
         super::ttl::set_expression(pending, &mut new, parameters)?;
     }
     pending.put(Arc::new(new));
+
     let analyzer::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
     foreign_key::check_persistence_change(&pending.catalog, table, *unlogged)?;
     crate::object::sequence::follow_persistence(pending, table.id)
@@ -522,6 +555,7 @@ fn compile_conversion(
             .with_hint("You might need to add an explicit cast."),
     })?;
     let converted = Expression::assigned(&text, &pending.catalog.saying(table, &text), &new.columns[at])?;
+
     if column.sequence.is_some() && Expression::default("0::int8", &new.columns[at], &table.family.callable).is_err() {
         return Err(cannot_cast_error("default for column", column, to));
     }
@@ -548,7 +582,7 @@ fn needs_reevaluation(old: &TableDescriptor, new: &TableDescriptor, at: usize) -
 /// Returns the drop request for DROP COLUMN or DROP CONSTRAINT, and an empty one for other subcommands. Fails with
 /// 42703 or 42704 for an unknown name.
 pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
-    let (found, if_exists, cascade) = match operation {
+    let (address, if_exists, cascade) = match operation {
         AlterAction::DropColumn { name, if_exists, cascade } => {
             (table.place_of(name).map(|at| table.column_address(at)), if_exists, cascade)
         }
@@ -559,8 +593,10 @@ pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> 
         ),
         _ => return Ok(Request::default()),
     };
+
     let mut request = Request { cascade: *cascade, ..Request::default() };
-    request.add(found.map(|address| vec![address]), *if_exists).map(|()| request)
+    request.add(address.map(|address| vec![address]), *if_exists)?;
+    Ok(request)
 }
 
 /// Fails with 0A000 if a generated column or another object uses the column: as in PostgreSQL, its type cannot change.
@@ -657,6 +693,7 @@ fn is_storage_compatible(from: ColumnType, to: ColumnType) -> bool {
         (None, None) => {}
         _ => return false,
     }
+
     if is_text(from) && is_text(to) {
         return to.max_characters().is_none_or(|most| from.max_characters().is_some_and(|now| now <= most));
     }
@@ -694,6 +731,7 @@ fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: Strin
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
     column::check_name(&name)?;
+
     let mut new = foreign_key::next(table);
     super::materialized::rename_column(pending, table, at, &name)?;
     for index in catalog::indexes::of(table) {
@@ -702,6 +740,7 @@ fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: Strin
             new.annotate(AnnotationKind::IndexColumnNames, index.part(), Some(names));
         }
     }
+
     new.columns[at].name = name;
     pending.put(Arc::new(new));
     Ok(())
@@ -711,23 +750,25 @@ fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: S
     if table.has_constraint(&name) {
         return Err(constraint::duplicate_constraint_error(table, &name));
     }
+
     let mut new = foreign_key::next(table);
     if let Some(constraint) = table.not_null_named(old) {
         new.annotate(AnnotationKind::NotNullName, table.columns[constraint.at].id, Some(name));
         pending.put(Arc::new(new));
         return Ok(());
     }
+
     let checks = new.checks.iter_mut().map(|check| &mut check.name);
     let keys = new.foreign_keys.iter_mut().map(|key| &mut key.name);
     let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);
     let exclusions = new.expression_indexes.iter_mut().filter(|index| index.exclusion.is_some());
     let indexes = indexes.chain(exclusions.map(|index| &mut index.name));
-    let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|candidate| *candidate == old);
-    let found = found.ok_or_else(|| {
+    let stored_name = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|candidate| *candidate == old);
+    let stored_name = stored_name.ok_or_else(|| {
         let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);
         SqlError::new(SqlState::UNDEFINED_OBJECT, message)
     })?;
-    *found = name;
+    *stored_name = name;
     pending.put(Arc::new(new));
     Ok(())
 }
@@ -740,17 +781,17 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
     if table.index_id(old).is_some_and(|id| table.is_key_index(id)) && table.has_constraint(name) {
         return Err(constraint::duplicate_constraint_error(table, name));
     }
+
     let mut new = foreign_key::next(table);
     let indexes = new
         .indexes
         .iter_mut()
         .map(|index| &mut index.name)
         .chain(new.expression_indexes.iter_mut().map(|index| &mut index.name));
-    indexes
-        .chain(&mut new.primary_key)
-        .chain([&mut new.name])
-        .filter(|candidate| *candidate == old)
-        .for_each(|listed_name| name.clone_into(listed_name));
+    let names = indexes.chain(&mut new.primary_key).chain([&mut new.name]);
+    for stored_name in names.filter(|candidate| *candidate == old) {
+        name.clone_into(stored_name);
+    }
     pending.put(Arc::new(new));
     Ok(())
 }
@@ -763,6 +804,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
     if schema == table.schema {
         return Ok(());
     }
+
     let sequences = pending
         .catalog
         .sequences()
@@ -770,17 +812,20 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
     let sequences: Vec<_> = sequences.cloned().collect();
     let indexes =
         table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));
-    let names = indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|one| &one.name));
+    let names =
+        indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|sequence| &sequence.name));
     for name in names {
         if pending.catalog.has_relation(&schema, name) {
             let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
     }
+
     for old in sequences {
         let new = SequenceDescriptor { schema: schema.clone(), version: old.version + 1, ..(*old).clone() };
         crate::object::sequence::store_descriptor(pending, &old, new)?;
     }
+
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
     pending.put(Arc::new(TableDescriptor { schema, ..foreign_key::next(&table) }));
     object::follow(pending, &table)

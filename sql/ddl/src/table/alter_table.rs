@@ -119,44 +119,48 @@ fn applies_to(action: &AlterAction, class: Class) -> bool {
 
 /// Fails with 42809 if the statement or a subcommand does not apply to this kind of relation, and with 42501 for a
 /// system catalog.
-fn check_relation_kind(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
-    let name = &found.name;
-    if found.is_builtin() {
+fn check_relation_kind(alter: &AlterTable, relation: &Securable) -> SqlResult<()> {
+    let name = &relation.name;
+    if relation.is_builtin() {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
     }
+
     let takes_any =
         matches!((alter.class, &alter.actions[..]), (Class::Table, _) | (Class::Index, [AlterAction::Rename(_)]));
-    if alter.class != found.class && !takes_any {
+    if alter.class != relation.class && !takes_any {
         let article = if alter.class == Class::Index { "an" } else { "a" };
         return Err(SqlError::new(
             SqlState::WRONG_OBJECT_TYPE,
             format!("\"{name}\" is not {article} {}", alter.class.noun()),
         ));
     }
-    let Some(action) = alter.actions.iter().find(|action| !applies_to(action, found.class)) else { return Ok(()) };
+
+    let Some(action) = alter.actions.iter().find(|action| !applies_to(action, relation.class)) else { return Ok(()) };
     let message = format!("ALTER action {} cannot be performed on relation \"{name}\"", action.words());
-    let plural = if found.class == Class::Index { "es" } else { "s" };
+    let plural = if relation.class == Class::Index { "es" } else { "s" };
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-        .with_detail(format!("This operation is not supported for {}{plural}.", found.class.noun())))
+        .with_detail(format!("This operation is not supported for {}{plural}.", relation.class.noun())))
 }
 
 /// Runs ALTER TABLE, adding its changes to the uncommitted catalog `pending`. Returns notices for the client.
-pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
-    let found = match pending.catalog.securable_relation(&alter.name.pair()) {
+pub async fn run(scope: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
+    let relation = match pending.catalog.securable_relation(&alter.name.pair()) {
         Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
             let message = format!("relation \"{}\" does not exist, skipping", alter.name.name);
             return Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)]);
         }
-        found => found?,
+        relation => relation?,
     };
-    check_relation_kind(alter, &found)?;
-    match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => run_subcommands(place, pending, &table, alter.only, &alter.actions).await,
-        None => alter
-            .actions
-            .iter()
-            .try_for_each(|action| alter_index_or_sequence(pending, alter, &found, action))
-            .map(|()| Vec::new()),
+    check_relation_kind(alter, &relation)?;
+
+    match table(&pending.catalog, alter).filter(|_| relation.class != Class::Index).cloned() {
+        Some(table) => run_subcommands(scope, pending, &table, alter.only, &alter.actions).await,
+        None => {
+            for action in &alter.actions {
+                alter_index_or_sequence(pending, alter, &relation, action)?;
+            }
+            Ok(Vec::new())
+        }
     }
 }
 
@@ -164,17 +168,21 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
 fn alter_index_or_sequence(
     pending: &mut PendingDdl,
     alter: &AlterTable,
-    found: &Securable,
+    relation: &Securable,
     action: &AlterAction,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
-        (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
-            .and_then(|()| crate::object::follow(pending, table)),
+    match (action, table(&catalog, alter), catalog.resolve_sequence(relation.schema.as_deref(), &relation.name)) {
+        (AlterAction::Rename(name), Some(table), _) => {
+            alter::rename_relation(pending, table, &relation.name, name)?;
+            crate::object::follow(pending, table)
+        }
         (AlterAction::AttachIndex(other), ..) => crate::partition::partition_index::attach(pending, &alter.name, other),
         (AlterAction::Hint(hint), Some(table), _) => {
             let mut new = foreign_key::next(table);
-            hint::alter(&mut new, &found.name, hint).map(|()| pending.put(Arc::new(new)))
+            hint::alter(&mut new, &relation.name, hint)?;
+            pending.put(Arc::new(new));
+            Ok(())
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
@@ -185,30 +193,32 @@ fn alter_index_or_sequence(
             "{} … {} of {} \"{}\"",
             alter.class.alter_tag(),
             action.words(),
-            found.class.noun(),
-            found.name
+            relation.class.noun(),
+            relation.name
         ))),
     }
 }
 
 /// Runs subcommands on a table, and unless `only` on its descendants. Returns notices for the client.
 pub(crate) async fn run_subcommands(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     only: bool,
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
-    let DdlScope { gateway, transaction, session_snapshot } = place;
+    let DdlScope { gateway, transaction, session_snapshot } = scope;
     let altering = &AlterScope { gateway, transaction, session_snapshot, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
     let before = Arc::clone(&pending.catalog);
+
     let converted = using_clause_columns(table, actions);
     let mut passes = BTreeMap::<AlterTablePass, VecDeque<AlterAction>>::new();
-    let mut notices = Vec::new();
     for action in actions {
         passes.entry(AlterTablePass::for_action(action, table, &converted)).or_default().push_back(action.clone());
     }
+
+    let mut notices = Vec::new();
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         crate::partition::detach::check_alterable(&pending.catalog, &table, &action)?;
@@ -219,10 +229,12 @@ pub(crate) async fn run_subcommands(
         }
         inheritance::check(&pending.catalog, &table, &action)?;
         super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
+
         if let Some(notice) = existing_column_notice(&table, &action)? {
             notices.push(notice);
             continue;
         }
+
         let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
         for constraint in action.constraints().iter().filter(|_| pass <= AlterTablePass::AddConstraint) {
             let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
@@ -231,26 +243,28 @@ pub(crate) async fn run_subcommands(
         if pass != AlterTablePass::AddConstraint {
             notices.extend(change_with_children(altering, pending, &table, &action).await?);
         }
+
         if pass == AlterTablePass::AlterType && passes[&pass].is_empty() {
             Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
-            Box::pin(crate::index::index_renewal::run(place, pending, table.id, actions)).await?;
+            Box::pin(crate::index::index_renewal::run(scope, pending, table.id, actions)).await?;
         } else if pass == AlterTablePass::SetExpression && passes[&pass].is_empty() {
             Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
         }
     }
+
     for action in actions {
         if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. } | ColumnAction::SetExpression(_)) = action {
             foreign_key::check_retyped(altering.gateway, altering.transaction, &pending.catalog, table.id, name)
                 .await?;
         }
     }
-    clear_has_missing(place, pending, &before, table, only, actions);
+    clear_has_missing(scope, pending, &before, table, only, actions);
     Ok(notices)
 }
 
 /// Ends `atthasmissing` in the tables that PostgreSQL rewrites for these subcommands, which found the catalog `before`.
 fn clear_has_missing(
-    place: DdlScope<'_>,
+    scope: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &CatalogSnapshot,
     table: &Table,
@@ -263,8 +277,9 @@ fn clear_has_missing(
     if members.is_empty() {
         return;
     }
-    let zone = &place.transaction.settings.time_zone;
-    let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.session_snapshot, zone);
+
+    let zone = &scope.transaction.settings.time_zone;
+    let rewritten = super::rewrite_reason::of(before, (table, only), actions, scope.session_snapshot, zone);
     for member in
         members.into_iter().filter(|candidate| rewritten.iter().any(|(oid, _)| *oid == candidate.address().oid))
     {
@@ -290,11 +305,11 @@ fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &Alter
         }
         _ => return Ok(()),
     };
+
     if super::column::is_system(name) {
-        Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\"")))
-    } else {
-        Ok(())
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\"")));
     }
+    Ok(())
 }
 
 /// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
@@ -335,12 +350,14 @@ async fn change_with_children(
         }
         return Ok(vec![notice]);
     }
+
     if Box::pin(not_null::alter(altering, pending, table, action)).await? {
         return Ok(Vec::new());
     }
     if let AlterAction::AddConstraint { constraint, .. } = action {
         Box::pin(not_null::add_for_primary_key(altering, pending, table, constraint)).await?;
     }
+
     let table = &current_table(pending, table.id)?;
     identity::check_alterable(table, action, altering.only)?;
     if altering.only {
@@ -349,26 +366,30 @@ async fn change_with_children(
     } else {
         inheritance::check_descendants(&pending.catalog, table, action)?;
     }
+
     let before = Arc::clone(&pending.catalog);
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;
     notices.extend(index_rename_notice(action));
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }
+
     if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_) | Constraint::Exclusion(_), .. }) {
-        let place = DdlScope {
+        let scope = DdlScope {
             gateway: altering.gateway,
             transaction: altering.transaction,
             session_snapshot: altering.session_snapshot,
         };
-        crate::partition::partition_index::propagate_new_indexes(place, pending, table, altering.only).await?;
+        crate::partition::partition_index::propagate_new_indexes(scope, pending, table, altering.only).await?;
     }
+
     let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
     let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
     for heir in below {
         let now = pending.catalog.by_id(table.id).cloned();
         let heir = pending.catalog.by_id(heir).cloned();
         let (Some(now), Some(heir)) = (now, heir) else { continue };
+
         crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, table, &now)?;
         notices.extend(inheritance::merge(pending, &before, &members, action, &heir));
         if let AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } = action
@@ -381,6 +402,7 @@ async fn change_with_children(
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }
     }
+
     if let AlterAction::AddColumn { column, .. } = action {
         Box::pin(not_null::pass_down(altering, pending, &before, table.id, &column.name)).await?;
     }
@@ -389,7 +411,8 @@ async fn change_with_children(
     {
         identity::follow(pending, table.id, name)?;
     }
-    partition::check_keys(pending, table.id).map(|()| notices)
+    partition::check_keys(pending, table.id)?;
+    Ok(notices)
 }
 
 /// Returns `actions` with only the last ALTER COLUMN TYPE of each column. Earlier ones have no effect, because every

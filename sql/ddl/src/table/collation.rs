@@ -32,6 +32,7 @@ fn resolve_collation(
     let shared = catalog.shared();
     let session = pg::SessionSnapshot { schemas: catalog.searched().lookup_order(), ..pg::SessionSnapshot::default() };
     let analyzer = Analyzer::new(&shared, &session);
+
     let of_type = shared.type_of(ty).map_or(0, |row| row.collation);
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).map(String::as_str)));
     let named = parts.map(|parts| analyzer.collation_name(&parts, None)).transpose()?;
@@ -54,7 +55,8 @@ pub fn set(
     let column_type = table.columns[at].column_type;
     let is_built_in = object_of(column_type.pg_type.oid()).is_none();
     let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation_rules().collator.is_none();
-    let found = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
+    let resolved = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
+
     let is_implied = |collation: &Collation| {
         let of_type = resolve_collation(catalog, column_type, None).ok().flatten();
         of_type == Some(*collation) && (is_built_in || collation.oid == DEFAULT)
@@ -62,10 +64,11 @@ pub fn set(
     table.annotate(
         AnnotationKind::Collation,
         id,
-        found.filter(|collation| !is_implied(collation)).map(|collation| collation.oid.to_string()),
+        resolved.filter(|collation| !is_implied(collation)).map(|collation| collation.oid.to_string()),
     );
+
     let column = &mut table.columns[at];
-    column.collator = found.and_then(|collation| collation.collator).filter(|_| column_type.has_collated_keys());
+    column.collator = resolved.and_then(|collation| collation.collator).filter(|_| column_type.has_collated_keys());
     Ok(())
 }
 
@@ -78,7 +81,8 @@ pub fn check_same(
     description: &str,
 ) -> SqlResult<()> {
     let oid = |clause| {
-        resolve_collation(catalog, column_type, clause).map(|found| found.map_or(DEFAULT, |collation| collation.oid))
+        resolve_collation(catalog, column_type, clause)
+            .map(|resolved| resolved.map_or(DEFAULT, |collation| collation.oid))
     };
     if clauses == [None, None] || oid(clauses[0])? == oid(clauses[1])? {
         return Ok(());
@@ -119,6 +123,7 @@ pub fn of_result(catalog: &CatalogSnapshot, statement: &pg::Statement) -> SqlRes
             return Err(SqlError::new(SqlState("42P22"), message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));
         }
+
         let of_type = statement.catalog().type_of(column.oid).map_or(0, |row| row.collation);
         let collation = statement.collation(at).filter(|collation| ![0, collation.oid].contains(&of_type));
         clauses.push(collation.map(|collation| name_of(catalog, collation.oid)));
@@ -138,6 +143,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()
             }
         }
     }
+
     // Only user-defined collations can be nondeterministic.
     if catalog.of_kind(ObjectKind::Collation).next().is_none() {
         return Ok(());
@@ -183,8 +189,11 @@ impl ColumnCollations {
         }
         for index in &table.indexes {
             let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
-            keys.filter(|(key, _)| is_merging(&key.at)).try_for_each(|(_, class)| check_operator_class(Some(class)))?;
+            for (_, class) in keys.filter(|(key, _)| is_merging(&key.at)) {
+                check_operator_class(Some(class))?;
+            }
         }
+
         for index in &table.expression_indexes {
             for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
                 let key = Expression::computed(&key.expr, table)?;
@@ -196,7 +205,9 @@ impl ColumnCollations {
                 {
                     return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
                 }
-                index.unique.then(|| check_unique(key.gives())).transpose()?;
+                if index.unique {
+                    check_unique(key.gives())?;
+                }
             }
         }
         Ok(())

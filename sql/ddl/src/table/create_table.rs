@@ -47,6 +47,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
+
     let mut design = build_definition(create, (schema, name.name.clone()), &pending.catalog)?;
     design.table.family.on_commit = match create.on_commit {
         Some(_) if !design.table.is_temporary() => {
@@ -59,6 +60,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         Some(CommitAction::Drop) => OnCommit::Drop,
         Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
     };
+
     if create.unlogged && design.table.is_temporary() {
         let message = "only temporary relations may be created in temporary schemas";
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -69,18 +71,21 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         }
         super::hint::check_partitioned_parameters(&create.parameters)?;
     }
+
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
     super::typed_table::record_of_type(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
     for (at, definition) in create.columns.iter().enumerate() {
         column::annotate(&pending.catalog, &mut design.table, at, definition)?;
     }
     super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
+
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {
         // Pick a free name: `<table>_pkey` may be too long, or still belong to a table that was renamed.
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }
+
     let references = design.foreign_keys.clone();
     let mut table = build_descriptor(gateway, pending, design, create).await?;
     super::ttl::set_expression(pending, &mut table, &create.parameters)?;
@@ -101,10 +106,9 @@ pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> 
         schema.starts_with(catalog::descriptor::TEMPORARY) && pg::relations::named("pg_catalog", name).is_some()
     };
     if names.any(hides) {
-        Err(SqlError::unsupported("a temporary relation with the name of a system relation"))
-    } else {
-        Ok(())
+        return Err(SqlError::unsupported("a temporary relation with the name of a system relation"));
     }
+    Ok(())
 }
 
 /// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.
@@ -116,6 +120,7 @@ fn add_foreign_keys(
     let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
     let drawn = table.columns.iter().filter_map(|column| column.sequence);
     let mut id = used.chain(drawn).chain([table.id]).max().unwrap_or(table.id);
+
     for clause in references {
         id += 1;
         let key = foreign_key::described(catalog, table, clause, id, &[])?;
@@ -142,9 +147,11 @@ async fn build_descriptor(
     if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
         return Err(store::duplicate_relation(duplicate_name));
     }
+
     let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + foreign_keys.len()) as u32).await?;
     table.id = id;
     table.storage_id = id;
+
     for (at, draws) in draws {
         let sequence = match draws {
             DefaultSequence::Named(name) => named_sequence(catalog, &name)?,
@@ -161,9 +168,11 @@ async fn build_descriptor(
         };
         table.columns[at].sequence = Some(sequence);
     }
+
     for (at, column) in create.columns.iter().enumerate() {
         super::default::bind(pending, &mut table, at, column.value_at)?;
     }
+
     for unique in uniques {
         id += 1;
         table.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
@@ -171,6 +180,7 @@ async fn build_descriptor(
         names.push(index.name.clone());
         table.indexes.push(index);
     }
+
     for clause in checks {
         id += 1;
         let check = check::described(pending, &table, clause, id, &names[1..])?;
@@ -218,6 +228,7 @@ pub(crate) fn owned_sequence(
         }
         Some(explicit_name) => explicit_name.name,
     };
+
     sequence.id = id;
     sequence.value_id = id;
     sequence.owner = Some(Owner { table: table.id, column: column.id });
@@ -263,12 +274,9 @@ fn build_definition(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<TableDefinition> {
     check_width(create)?;
+
     let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
-    let mut key: Option<Key> = None;
     let mut draws = Vec::new();
-    let mut uniques = Vec::new();
-    let mut checks = Vec::new();
-    let mut references = Vec::new();
     for definition in &create.columns {
         let at = columns.len();
         let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
@@ -281,9 +289,14 @@ fn build_definition(
         columns.push(column);
         draws.extend(drawn.map(|drawn| (at, drawn)));
     }
+
     let is_copied_key =
         |constraint: &Constraint| matches!(constraint, Constraint::Key(key) if key.primary && key.at.0.is_none());
     let inherits_key = create.constraints.iter().any(is_copied_key);
+    let mut key: Option<Key> = None;
+    let mut uniques = Vec::new();
+    let mut checks = Vec::new();
+    let mut references = Vec::new();
     for constraint in &create.constraints {
         match constraint {
             Constraint::Key(primary) if primary.primary && inherits_key && key.is_some() => {
@@ -301,12 +314,14 @@ fn build_definition(
             Constraint::NotNull(..) => {}
         }
     }
+
     let mut uniques = dedup_unique_clauses(&mut key, uniques);
     let of_rows = key.as_ref().filter(|key| key.deferral == Deferral::Never);
     let (hash_shards, hints) = of_rows.map(|key| (key.hash_shards, key.hints.clone())).unwrap_or_default();
     let included = Vec::from_iter(of_rows.iter().flat_map(|key| &key.included).map(|at| columns[*at].id));
     let (primary_key, key, beside) = choose_row_key(key, &name, &mut columns);
     uniques.splice(0..0, beside);
+
     let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
     super::hint::of_primary_key(&mut table, &included, &hints);
     Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks, foreign_keys: references })
@@ -321,6 +336,7 @@ fn dedup_unique_clauses(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Ve
             distinct_clauses.push(unique);
             continue;
         }
+
         let signature = (&unique.columns, unique.deferral, unique.nulls_distinct);
         let of_key =
             key.as_mut().filter(|key| key.included.is_empty() && (&key.columns, key.deferral, true) == signature);
@@ -380,7 +396,10 @@ fn choose_row_key(
     table: &str,
     columns: &mut Vec<ColumnDescriptor>,
 ) -> (Option<String>, Vec<usize>, Option<UniqueClause>) {
-    key.iter().flat_map(|key| &key.columns).for_each(|at| columns[*at].nullable = false);
+    for at in key.iter().flat_map(|key| &key.columns) {
+        columns[*at].nullable = false;
+    }
+
     match key.map(Key::beside_rows) {
         Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),
         other => {
