@@ -52,8 +52,8 @@ impl DependencyCollector<'_> {
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
         self.rows.add(address, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
-            let positions = table.partition_columns();
-            for column in column_addresses(table, positions.iter().filter_map(|name| table.position(name))) {
+            let names = table.partition_columns();
+            for column in column_addresses(table, names.iter().filter_map(|name| table.position(name))) {
                 self.rows.add(column, Internal, [address]);
             }
             self.depend_on_expression(address, TextKind::PartitionKey, key);
