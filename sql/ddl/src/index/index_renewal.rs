@@ -187,7 +187,7 @@ fn recreate_on_partitions<'a>(
                     index_id
                 }
             };
-            recreate_on_partitions(place, pending, id, index_id).await?;
+            recreate_on_partitions(scope, pending, id, index_id).await?;
         }
 
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
