@@ -29,21 +29,26 @@ impl TransactionAccess<'_> {
         if self.open(false)?.needs_safe_snapshot() {
             return self.take_safe_snapshot().await;
         }
+
         let has_begun = self.open(false)?.txn.is_some();
         let txn = self.locking_txn().await?;
         self.transaction.update_recorder(&txn, self.catalog, self.backend);
+
         let open = self.open(false)?;
         let was_only_for_locks = std::mem::take(&mut open.first_snapshot) == FirstSnapshot::AtFirstRead;
-        Ok(match open.isolation {
-            _ if !has_begun => txn,
-            Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
+        if !has_begun {
+            return Ok(txn);
+        }
+
+        match open.isolation {
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => Ok(txn.at_fresh_snapshot()),
             // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
             // transactions that it waited for.
             Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
-                open.txn.insert(txn.with_late_snapshot().await?).clone()
+                Ok(open.txn.insert(txn.with_late_snapshot().await?).clone())
             }
-            Isolation::RepeatableRead | Isolation::Serializable => txn,
-        })
+            Isolation::RepeatableRead | Isolation::Serializable => Ok(txn),
+        }
     }
 
     /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
@@ -66,6 +71,7 @@ impl TransactionAccess<'_> {
         if let Some(txn) = &open.txn {
             return Ok(txn.clone());
         }
+
         let txn = match open.isolation {
             Isolation::ReadCommitted if open.first_snapshot == FirstSnapshot::InBackground => {
                 client.begin_without_waiting().await?
@@ -73,6 +79,7 @@ impl TransactionAccess<'_> {
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
+
         self.adopt_txn(&txn)?;
         Ok(txn)
     }
@@ -99,12 +106,16 @@ impl TransactionAccess<'_> {
         open.txn = Some(txn.clone());
         open.first_snapshot = FirstSnapshot::AtFirstRead;
         self.transaction.fence.begins(txn.start_ts().0);
+
+        // Publish the transaction in the session's status, which other sessions read.
         let open = self.open(false)?;
         let isolation = open.isolation;
         let started_us = open.now_us.unsigned_abs();
         let read_only = open.read_only;
         self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
         self.backend.advisory.begins(txn);
+
+        // A sequence function takes its locks in the name of this transaction.
         let fence = Arc::clone(&self.transaction.fence);
         let tables = Arc::clone(&self.transaction.tables);
         self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
@@ -120,11 +131,14 @@ impl TransactionAccess<'_> {
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
+
         let open = self.open(false)?;
         let unpublished: Arc<[u32]> = match &open.pending {
             Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
             _ => return Ok((reader, None)),
         };
+
+        // The new tables' rows get the `xmin` and the change recorder of the session's own transaction.
         let filling = self.gateway.client().begin().await?;
         filling.set_writer_id(reader.main().writer_id());
         ChangeRecorder::share(reader.main(), &filling);
@@ -136,11 +150,13 @@ impl TransactionAccess<'_> {
     pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let reader = reader.at_fresh_snapshot();
+
         let catalog = self.snapshot();
         let read_ts = reader.main().read_ts().await?;
         if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
             return Err(SqlError::serialization("A table was changed since the transaction began."));
         }
+
         Ok((reader, filling))
     }
 
@@ -155,15 +171,18 @@ impl TransactionAccess<'_> {
     /// sessions cannot see those tables until the session's own transaction commits.
     pub async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
         let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
+
+        // Note the storage as garbage before its rows are committed, so that a crash cannot leave them behind forever.
         let gateway = self.gateway;
         if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
-            let written =
+            let written_storage =
                 pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
-            for storage_id in Vec::from_iter(written) {
+            for storage_id in Vec::from_iter(written_storage) {
                 pending.fill(storage_id);
                 Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
             }
         }
+
         let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
         match Box::pin(filling.commit(options)).await {
             Ok(_) => Ok(()),

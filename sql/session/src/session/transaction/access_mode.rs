@@ -21,9 +21,13 @@ impl TransactionAccess<'_> {
         let open = self.open(false)?;
         let read_only = open.read_only;
         let is_current = open.past_catalog.is_none() && !open.reads_nearest;
+
         self.backend.sequences.set_read_only(read_only);
         self.backend.sequences.set_lock_timeout(self.settings.parsed.lock_timeout);
-        read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
+        if read_only && let Some(command) = forbidden(is_current) {
+            return Err(SqlError::read_only(command));
+        }
+        Ok(())
     }
 
     /// Fails with 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
@@ -59,8 +63,13 @@ impl TransactionAccess<'_> {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
             schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
         };
+
         self.check_access_mode(|is_current| {
-            let statement = (query.writes || query.locks_rows).then(|| query.statement())?;
+            if !query.writes && !query.locks_rows {
+                return None;
+            }
+
+            let statement = query.statement();
             let is_forbidden = statement.written_or_locked().into_iter().any(|oid| !is_current || !is_temporary(oid));
             is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
         })
@@ -88,6 +97,7 @@ impl TransactionAccess<'_> {
                 return too_late("transaction read-write mode must be set before any query");
             }
         }
+
         open.read_only = read_only;
         self.backend.sequences.set_read_only(read_only);
         Ok(())

@@ -44,7 +44,7 @@ impl Transaction {
     pub(crate) fn check_as_of_schema(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
         let Some(past) = self.as_of_catalog() else { return Ok(()) };
         for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
-            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
+            if past.by_id(table.id).is_none_or(|past_table| past_table.version != table.version) {
                 let message =
                     format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
                 return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -71,15 +71,18 @@ impl TransactionAccess<'_> {
             if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
                 return Ok(());
             }
+
             let client = self.gateway.client().clone();
             let recent = self.guard().run(async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
-            let behind = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
-            let at = Timestamp::new(behind, recent.logical());
-            if !self.snapshot().same_since(&plan.tables, at) {
+            let stale_ms = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
+            let read_ts = Timestamp::new(stale_ms, recent.logical());
+            // Rows are decoded with the current definitions. If those may have changed since, read from the leaders.
+            if !self.snapshot().same_since(&plan.tables, read_ts) {
                 return Ok(());
             }
+
             let open = self.open(false)?;
-            open.txn = Some(client.begin_near(at));
+            open.txn = Some(client.begin_near(read_ts));
             open.reads_nearest = true;
             open.read_only = true;
             open.isolation = Isolation::RepeatableRead;
@@ -113,22 +116,27 @@ impl TransactionAccess<'_> {
             let message = "AS OF SYSTEM TIME must be said before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
+
         let catalog = self.snapshot();
         let database = self.backend.database.id;
-        let entering = async {
-            let at = as_of_time.resolve(client.timestamp().await?, &settings)?;
-            let txn = client.begin_near(at);
-            let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
-            let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
+        let begin = async {
+            let read_ts = as_of_time.resolve(client.timestamp().await?, &settings)?;
+            let txn = client.begin_near(read_ts);
+
+            let is_unchanged = tables.is_some_and(|tables| catalog.same_since(tables, read_ts));
+            let past = if is_unchanged { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
             let past = past.map(|past| Arc::new(past.upgrade(&pg::SessionSnapshot::default()).applied_to(&past)));
+
             // Make the type cache know the types that were dropped since then. Load the current catalog last, so that
             // types that still exist keep their current definition.
             if let Some(past) = &past {
-                [past, &catalog].into_iter().for_each(|catalog| catalog::user_types::learn(catalog));
+                catalog::user_types::learn(past);
+                catalog::user_types::learn(&catalog);
             }
             Ok((txn, past))
         };
-        let (txn, past) = self.guard().run(entering).await?;
+        let (txn, past) = self.guard().run(begin).await?;
+
         let open = self.open(false)?;
         open.txn = Some(txn);
         open.reads_nearest = true;

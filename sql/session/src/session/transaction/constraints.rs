@@ -35,6 +35,7 @@ impl Session {
                 Some(ids)
             }
         };
+
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -44,9 +45,14 @@ impl Session {
             let mut deferred = self.open_transaction(false)?.deferred.lock();
             match ids {
                 None => deferred.set_all(statement.deferred),
-                Some(ids) => ids.into_iter().for_each(|id| deferred.set(id, statement.deferred)),
+                Some(ids) => {
+                    for id in ids {
+                        deferred.set(id, statement.deferred);
+                    }
+                }
             }
         }
+
         if !statement.deferred {
             self.check_deferred("SET CONSTRAINTS", false).await?;
         }
@@ -59,6 +65,7 @@ impl Session {
         if self.transaction.as_open_mut().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
+
         // Loop, because deferred triggers may run statements that defer further checks.
         loop {
             let state = self.transaction().constraint_state(sql)?;
@@ -74,12 +81,9 @@ impl Session {
         while !queue.is_empty() {
             let state = self.transaction().constraint_state(sql)?;
             let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
-            match run_interruptible(
-                self,
-                ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings),
-            )
-            .await?
-            {
+            let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
+
+            match run_interruptible(self, enforcer.advance(&mut queue, &settings)).await? {
                 Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
@@ -122,6 +126,7 @@ fn deferrable_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -
         Some(built_in) => catalog::oids::namespace(built_in).map(|_| vec![built_in])?,
         None => searched.schemas().collect(),
     };
+
     for schema in schemas {
         let constraints = constraints_named(catalog, schema, &name.name)?;
         if defer && constraints.contains(&None) {
@@ -145,10 +150,13 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
             table.exclusions().find(|(index, constraint)| index.name == name && constraint.deferral != Deferral::Never);
         let index = index.map(|index| index.id).or(exclusion.map(|(index, _)| index.id));
         ids.push(key.map(|key| key.id).or(index));
+
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.
         ids.extend(catalog::dependency::index_tree(catalog, table, index).into_iter().skip(1).map(|(_, id)| Some(id)));
     }
+
+    // A constraint trigger counts as a constraint too.
     for trigger in catalog.objects() {
         if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {
             let definition = catalog.definition_of(trigger.id)?;

@@ -57,15 +57,15 @@ impl Session {
         let status = self.transaction.status();
         if status == TransactionStatus::Idle {
             if chain {
-                let message = format!(
-                    "{} AND CHAIN can only be used in transaction blocks",
-                    if commit { "COMMIT" } else { "ROLLBACK" }
-                );
+                let command = if commit { "COMMIT" } else { "ROLLBACK" };
+                let message = format!("{command} AND CHAIN can only be used in transaction blocks");
                 return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             }
             let message = "there is no transaction in progress";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
+
+        // COMMIT of a failed transaction rolls it back.
         let commit = commit && status != TransactionStatus::Failed;
         if commit {
             self.hold_cursors().await?
@@ -79,14 +79,16 @@ impl Session {
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
         let explicit = self.transaction.in_block();
-        let modes = self.transaction.modes().filter(|_| chain);
+        let chained_modes = self.transaction.modes().filter(|_| chain);
+
         if commit {
             self.commit().await?;
         } else {
             self.rollback();
             Box::pin(self.transaction.locks_released(&self.backend)).await;
         }
-        if let Some(modes) = modes {
+
+        if let Some(modes) = chained_modes {
             let open = self.open_transaction(explicit)?;
             open.isolation = modes.isolation;
             open.read_only = modes.read_only;
@@ -101,12 +103,15 @@ impl Session {
             return Err(invalid_termination().into());
         }
         if !self.open_transaction(false)?.savepoints.is_empty() {
-            let message =
-                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
+            let action = if commit { "commit" } else { "roll back" };
+            let message = format!("cannot {action} while a subtransaction is active");
             return Err(SqlError::new(SqlState("2D000"), message));
         }
+
         self.transaction.check_schema_current(&self.catalog)?;
         self.hold_cursors().await?;
+
+        // A retry of the CALL would repeat what the procedure has done up to here.
         self.transaction.note_lasting_effect();
         self.end_transaction(commit, chain).await?;
         self.open_transaction(false).map(drop)
@@ -119,15 +124,17 @@ impl Session {
         single: bool,
         as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
-        let begins = matches!(self.transaction.state, TransactionState::Idle);
+        let was_idle = matches!(self.transaction.state, TransactionState::Idle);
         let running = self.run_control(statement, single).await?;
+
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
-            let done = self.transaction().begin_as_of(as_of_time, None).await;
-            if done.is_err() && begins {
+            let outcome = self.transaction().begin_as_of(as_of_time, None).await;
+            // A BEGIN that fails must not leave a transaction block open.
+            if outcome.is_err() && was_idle {
                 self.rollback();
             }
-            done?;
+            outcome?;
         }
         Ok(running)
     }
@@ -166,13 +173,15 @@ impl TransactionAccess<'_> {
     /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
     /// `applies`, also changes the open transaction.
     pub(crate) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
-        let mut checked = Settings::default();
-        checked.set(name, value)?;
-        match checked.spelling(name).as_str() {
+        // Parse the value in scratch settings, which leaves the session's own untouched.
+        let mut scratch = Settings::default();
+        scratch.set(name, value)?;
+
+        match scratch.spelling(name).as_str() {
             _ if !applies => Ok(()),
-            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(checked.show(name)?)?),
-            "transaction_read_only" => self.set_read_only(checked.is_on(name)),
-            _ => self.open(false)?.set_deferrable(checked.is_on(name)),
+            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(scratch.show(name)?)?),
+            "transaction_read_only" => self.set_read_only(scratch.is_on(name)),
+            _ => self.open(false)?.set_deferrable(scratch.is_on(name)),
         }
     }
 }
@@ -183,6 +192,7 @@ fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes
         // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
         editor.transaction().open(false)?;
     }
+
     if modes.scope == ModeScope::Session {
         let on_or_off = |is_on: bool| if is_on { "on" } else { "off" };
         let defaults = [
@@ -190,13 +200,17 @@ fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes
             ("default_transaction_read_only", modes.read_only.map(on_or_off)),
             ("default_transaction_deferrable", modes.deferrable.map(on_or_off)),
         ];
-        let mut assignments = defaults.into_iter().filter(|(_, value)| value.is_some());
-        return assignments.try_for_each(|(name, value)| editor.assign_setting(name, value, false));
+        for (name, value) in defaults.into_iter().filter(|(_, value)| value.is_some()) {
+            editor.assign_setting(name, value, false)?;
+        }
+        return Ok(());
     }
+
     let is_in_block = editor.transaction.status() != TransactionStatus::Idle;
     if is_in_block || editor.transaction.is_in_function() || in_implicit_block(editor.backend) {
         return editor.transaction().set_modes(modes);
     }
+
     let message = "SET TRANSACTION can only be used in transaction blocks";
     editor.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
     Ok(())

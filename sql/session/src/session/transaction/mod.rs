@@ -110,10 +110,11 @@ impl OpenTransaction {
     /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
-        self.txn
-            .as_ref()
-            .filter(|_| self.isolation.keeps_snapshot() && self.first_snapshot != FirstSnapshot::AtFirstRead)?
-            .read_ts_taken()
+        let txn = self.txn.as_ref()?;
+        if !self.isolation.keeps_snapshot() || self.first_snapshot == FirstSnapshot::AtFirstRead {
+            return None;
+        }
+        txn.read_ts_taken()
     }
 
     /// Fails with 25001 for a change of the isolation level after the first query.
@@ -127,6 +128,7 @@ impl OpenTransaction {
                 return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
             }
         }
+
         self.isolation = isolation;
         Ok(())
     }
@@ -260,6 +262,7 @@ impl Transaction {
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id);
         let database = oids::database(backend.database.id);
         let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
+
         Transaction {
             state: TransactionState::Idle,
             fence: catalog.fence(backend.pid),
@@ -286,12 +289,14 @@ impl Transaction {
             _ => TransactionStatus::Idle,
         }
     }
+
     pub(super) fn as_open_mut(&mut self) -> Option<&mut OpenTransaction> {
         match &mut self.state {
             TransactionState::Open(open) => Some(open),
             _ => None,
         }
     }
+
     /// Opens a transaction with the default modes if none is open. Fails with 25P02 in a failed one.
     pub(super) fn ensure_open(
         &mut self,
@@ -301,6 +306,7 @@ impl Transaction {
         backend: &Backend,
     ) -> SqlResult<&mut OpenTransaction> {
         self.check_not_failed()?;
+
         if matches!(self.state, TransactionState::Idle) {
             let open = OpenTransaction {
                 explicit,
@@ -324,6 +330,7 @@ impl Transaction {
         }
         self.as_open_mut().ok_or_else(failed_txn_error)
     }
+
     /// Starts or stops the open transaction's timer, as `transaction_timeout` says. As in PostgreSQL, a new value does not
     /// move a timer that runs.
     pub(super) fn update_timer(&self, settings: &Settings, gateway: &Gateway, backend: &Backend) {
@@ -331,6 +338,7 @@ impl Transaction {
             backend.cancel.set_transaction_timer(settings.parsed.session_timeouts.transaction, gateway.config());
         }
     }
+
     /// Returns the modes of the open or failed transaction.
     pub(super) fn modes(&self) -> Option<Modes> {
         match &self.state {
@@ -341,6 +349,7 @@ impl Transaction {
             TransactionState::Idle => None,
         }
     }
+
     pub(super) fn savepoint_count(&self) -> usize {
         match &self.state {
             TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
@@ -349,6 +358,7 @@ impl Transaction {
             _ => 0,
         }
     }
+
     /// Fails with 25P02 if the transaction has failed.
     pub(super) fn check_not_failed(&self) -> SqlResult<()> {
         match self.state {
@@ -419,10 +429,13 @@ impl Transaction {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let rows = savepoint.rows;
         let (used, locked) = savepoint.tables;
+
+        // This function cannot wait, so a task releases the row locks. ROLLBACK TO and the error's reply wait for it.
         let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
         savepoint.unlocking = Some(unlocking.clone());
         self.lock_release = Some(unlocking.clone());
         gateway.config().spawn.spawn(unlocking.boxed());
+
         backend.advisory.end_since(savepoint.advisory);
         self.fence.end_since(used);
         self.tables.end_since(locked);
@@ -430,10 +443,12 @@ impl Transaction {
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
     pub(crate) fn check_top_level(&self, command: &str, backend: &Backend) -> SqlResult<()> {
-        let place = match (self.in_block() || in_implicit_block(backend), self.is_in_function()) {
-            (true, _) => "run inside a transaction block",
-            (false, true) => "be executed from a function",
-            (false, false) => return Ok(()),
+        let place = if self.in_block() || in_implicit_block(backend) {
+            "run inside a transaction block"
+        } else if self.is_in_function() {
+            "be executed from a function"
+        } else {
+            return Ok(());
         };
         Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
     }
@@ -444,12 +459,12 @@ impl Session {
     /// if it is unknown whether the commit succeeded.
     pub(in crate::session) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
-        let committed = if matches!(self.transaction.state, TransactionState::Open(_)) {
+        let outcome = if matches!(self.transaction.state, TransactionState::Open(_)) {
             // A commit error must hide the details that the current role may not see. Capture that role now, because
             // the commit ends SET LOCAL ROLE and may restore a more privileged one.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_with_notifications()).catch_unwind().await {
-                Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
+                Ok(outcome) => outcome.map_err(|error| catalog.redacted(error)),
                 Err(_) => {
                     let message = "internal error during the commit: the transaction may or may not have happened";
                     Err(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).fatal())
@@ -459,58 +474,67 @@ impl Session {
             self.transaction.state = TransactionState::Idle;
             Ok(())
         };
+
+        // The client may tell another session of the commit, which must then find the locks free.
         self.backend.advisory.freed().await;
         self.transaction.tables.left().await;
-        committed
+        outcome
     }
 
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let mut ready = self.check_deferred("COMMIT", true).await;
-            if ready.is_ok() && self.names.has_temporary {
-                ready = self.run_commit_actions().boxed().await;
+            let mut pre_commit = self.check_deferred("COMMIT", true).await;
+            if pre_commit.is_ok() && self.names.has_temporary {
+                pre_commit = self.run_commit_actions().boxed().await;
             }
-            if ready.is_ok() && self.transaction.routines.origin.is_some() {
-                ready = advance_origin(&mut self.transaction()).boxed().await;
+            if pre_commit.is_ok() && self.transaction.routines.origin.is_some() {
+                pre_commit = advance_origin(&mut self.transaction()).boxed().await;
             }
-            if let Err(error) = ready {
+            if let Err(error) = pre_commit {
                 self.rollback();
                 return Err(error);
             }
+
+            // Notifications are written in the transaction itself, so they exist exactly if it commits.
             let (notifications, changes) = self.backend.pending.lock().take();
             let count = notifications.len() as u64;
-            let mut last = 0;
+            let mut last_number = 0;
             if count > 0 {
                 let written = match self.transaction().txn().await {
                     Ok(txn) => Box::pin(notify::write(&txn, &self.backend, notifications)).await,
                     Err(error) => Err(error),
                 };
                 match written {
-                    Ok(number) => last = number,
+                    Ok(number) => last_number = number,
                     Err(error) => {
                         self.rollback();
                         return Err(error);
                     }
                 }
             }
+
             self.commit_open().await?;
+
             let channels = Arc::clone(self.gateway.channels());
             channels.apply(&self.backend, changes).await?;
             if count > 0 {
-                channels.sent(last + 1 - count, last).await;
+                channels.sent(last_number + 1 - count, last_number).await;
             }
             Ok(())
         })
     }
 
+    /// Commits the KV transaction with the pending schema changes, publishes those, and releases the table locks.
     async fn commit_open(&mut self) -> SqlResult<()> {
         let TransactionState::Open(open) = &mut self.transaction.state else {
             self.transaction.state = TransactionState::Idle;
             return Ok(());
         };
+
         let pending = open.pending.take().map(Arc::unwrap_or_clone);
         let explicit = open.explicit;
+        // Schema changes need a KV transaction, even if no statement has begun one.
         let txn = match (&open.txn, &pending) {
             (Some(txn), _) => Some(txn.clone()),
             (None, Some(_)) => match self.gateway.client().begin().await {
@@ -526,11 +550,13 @@ impl Session {
             self.reset_after_transaction(true);
             return Ok(());
         };
+
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
+
         let result = self.transaction().commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
@@ -546,6 +572,8 @@ impl Session {
                     }
                     (_, None) => false,
                 };
+
+                // The table locks end last, so that their waiters find the new catalog.
                 if is_published {
                     self.transaction.tables.end_published(queues)
                 } else {
@@ -556,8 +584,8 @@ impl Session {
             Err(error) => {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
-                let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-                self.clean_up_aborted(pending.filter(|_| !unknown), queues);
+                let may_have_committed = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                self.clean_up_aborted(pending.filter(|_| !may_have_committed), queues);
                 Err(error)
             }
         }
@@ -565,30 +593,35 @@ impl Session {
 
     /// Rolls back the open or failed transaction, if there is one.
     pub fn rollback(&mut self) {
-        let (pending, queues) = match &mut self.transaction.state {
-            TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
-                let queues = open.txn.as_ref().and_then(|txn| {
-                    let queues = self.transaction.tables.detach(txn);
-                    txn.rollback();
-                    queues
-                });
-                (open.pending.take().map(Arc::unwrap_or_clone), queues)
+        let mut pending = None;
+        let mut queues = None;
+        if let TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } =
+            &mut self.transaction.state
+        {
+            if let Some(txn) = &open.txn {
+                // Detach the rows on which others queue for table locks, so that they are released with those locks.
+                queues = self.transaction.tables.detach(txn);
+                txn.rollback();
             }
-            _ => (None, None),
-        };
+            pending = open.pending.take().map(Arc::unwrap_or_clone);
+        }
+
         self.clean_up_aborted(pending, queues);
     }
 
     /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
     /// leaves the session idle instead. Does nothing inside a function, which may still catch the error.
     pub(super) fn abort_after_error(&mut self, single: bool) {
-        if !self.transaction.active_queries.is_empty() {
+        if self.transaction.is_in_function() {
             return;
         }
         self.transaction.has_lasting_effect |= self.backend.end_temporary_slots();
+
         let (TransactionState::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else {
             return;
         };
+
+        // With a savepoint, only the innermost subtransaction is aborted. ROLLBACK TO can resume the rest.
         let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, TransactionState::Idle) {
             TransactionState::Open(mut open) if !open.savepoints.is_empty() => {
@@ -598,6 +631,7 @@ impl Session {
             }
             state => self.transaction.state = state,
         }
+
         self.rollback();
         if explicit || !single {
             self.transaction.state = TransactionState::Failed { explicit, resumable: None, modes };
@@ -611,6 +645,7 @@ impl Session {
         select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
     }
 
+    /// Discards what an aborted transaction's schema changes have stored, resets the session, and ends the table locks.
     fn clean_up_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
@@ -618,11 +653,13 @@ impl Session {
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
+
         if let TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } =
             &self.transaction.state
         {
             self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
         }
+
         self.reset_after_transaction(false);
         self.transaction.tables.end(queues);
     }
@@ -634,6 +671,8 @@ impl Session {
             let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
             self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
         }
+
+        // Undo SET LOCAL, and after a rollback every SET.
         if let TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } = state
             && let Some(settings) = open.settings
         {
@@ -641,17 +680,21 @@ impl Session {
             let changes = self.settings.restore(values);
             self.outbox.add_parameter_changes(changes);
         }
+
         self.transaction.snapshot_catalog = None;
         self.transaction.message_us = None;
         self.transaction.old_snapshots.clear();
         self.transaction.cumulative.end_transaction(committed);
+
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.portals.end_transaction(committed);
         user_types::end_transaction();
+
         if let Some(xid) = self.backend.ends(committed) {
             xid::record_outcome(&self.gateway, xid, committed);
         }
+
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
@@ -661,14 +704,20 @@ impl Session {
 
     /// Commits the open transaction, and with it the origin's new position `lsn`, unless that is zero.
     pub async fn commit_at_origin(&mut self, lsn: Lsn) -> SqlResult<()> {
-        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = lsn);
+        if let Some(origin) = &mut self.transaction.routines.origin {
+            origin.lsn = lsn;
+        }
         let outcome = self.commit().await;
-        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = Lsn::default());
+
+        if let Some(origin) = &mut self.transaction.routines.origin {
+            origin.lsn = Lsn::default();
+        }
         outcome
     }
 }
 
 impl TransactionAccess<'_> {
+    /// Writes the schema changes into `txn`, and commits it. Returns the new catalog version, if there is one.
     async fn commit_txn(
         &mut self,
         txn: &Txn,
@@ -679,13 +728,15 @@ impl TransactionAccess<'_> {
         self.transaction.tables.left().await;
         // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+
+        // The catalog is written in the same KV transaction as the rows, so both commit or neither does.
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
             let database = self.backend.database.id;
             let changes = pending.changes.stored(database);
             let gateway = self.gateway;
             let tables = &self.transaction.tables;
-            let written = async {
+            let write_catalog = async {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
@@ -694,11 +745,13 @@ impl TransactionAccess<'_> {
                 }
                 gateway.write_catalog(txn, &changes, Some(tables.held())).await
             };
-            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+            version = Some(Box::pin(write_catalog).await.inspect_err(|_| txn.rollback())?);
         }
+
         if let Some(recorder) = ChangeRecorder::of(txn) {
             recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
+
         if self.transaction.isolation(self.settings)? == Isolation::Serializable && txn.write_count() > 0 {
             if pending.is_some() || self.has_newer_table(txn) {
                 txn.keep_commit_order();
@@ -707,12 +760,15 @@ impl TransactionAccess<'_> {
                 Box::pin(self.check_prepared_readers(txn)).await.inspect_err(|_| txn.rollback())?;
             }
         }
+
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
-        let rests_on_rows = pending
+        let depends_on_rows = pending
             .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
-        let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
+        let floor = if explicit || depends_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
+
+        // The commit timestamp must lie within the catalog lease, beyond which the schema may have changed unnoticed.
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {
@@ -736,23 +792,22 @@ async fn publish_schema_change(
     version: Version,
     pending: PendingDdl,
 ) -> bool {
-    let published = gateway.publish(version).await;
-    match &published {
-        Ok(()) => {
-            let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
-            gateway.collect_after_snapshots(copied);
-            gateway.collect([unread, pending.discarded].concat());
-            gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
-            gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
-        }
-        Err(error) => outbox.add_notice(
-            SqlError::notice(
-                Severity::Warning,
-                SqlState::WARNING,
-                "the schema change is committed, but not every node has confirmed it yet",
-            )
-            .with_detail(error.message.clone()),
-        ),
+    if let Err(error) = gateway.publish(version).await {
+        // A gateway may still use the old catalog, so the dropped data must stay for now.
+        let message = "the schema change is committed, but not every node has confirmed it yet";
+        outbox.add_notice(
+            SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_detail(error.message.clone()),
+        );
+        return false;
     }
-    published.is_ok()
+
+    // Older snapshots may still read the storage that a rewrite has copied from.
+    let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
+    gateway.collect_after_snapshots(copied);
+    gateway.collect([unread, pending.discarded].concat());
+    gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+
+    // The new tables and indexes are in the catalog now, so they are no longer potential garbage.
+    gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
+    true
 }

@@ -29,7 +29,9 @@ impl Transaction {
     /// transaction's cache.
     pub(crate) fn add_old_snapshots(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.old_snapshots {
-            snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));
+            if let Some(snapshot) = snapshot {
+                reader.add_old_snapshot(*storage_id, snapshot);
+            }
         }
     }
 }
@@ -41,30 +43,37 @@ impl TransactionAccess<'_> {
         if tables.is_empty() {
             return Ok(());
         }
+
         let catalog = self.snapshot();
         if self.transaction.is_as_of() {
             return self.transaction.check_as_of_schema(tables, &catalog);
         }
+
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
         let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
-            if (catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts)))
-                && let Some(table) = catalog.by_id(id).filter(|table| !reader.is_unpublished(table.storage_id))
-            {
-                if !is_fixed {
-                    return Err(unreadable());
-                }
-                if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
-                    // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
-                    if self.backend.has_slot_snapshot() {
-                        self.guard().run(check_rows_kept(reader.main(), table).boxed()).await?;
-                    }
-                    let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
-                    self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
-                }
-                self.transaction.add_old_snapshots(reader);
+            let is_newer =
+                catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts));
+            if !is_newer {
+                continue;
             }
+            let Some(table) = catalog.by_id(id).filter(|table| !reader.is_unpublished(table.storage_id)) else {
+                continue;
+            };
+            if !is_fixed {
+                return Err(unreadable());
+            }
+
+            if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
+                // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
+                if self.backend.has_slot_snapshot() {
+                    self.guard().run(check_rows_kept(reader.main(), table).boxed()).await?;
+                }
+                let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
+                self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
+            }
+            self.transaction.add_old_snapshots(reader);
         }
         Ok(())
     }

@@ -45,16 +45,20 @@ impl Session {
                 return Ok("ROLLBACK");
             }
         }
+
         let catalog = self.snapshot();
-        let prepared = match status {
+        let outcome = match status {
             TransactionStatus::Failed => Ok("ROLLBACK"),
             _ => self.prepare_open(gid).await.map(|()| PREPARE).map_err(|error| catalog.redacted(error)),
         };
+
+        // After a successful PREPARE the session is idle, and this rolls nothing back.
         self.portals.close_unheld();
         self.end_transaction(false, false).await?;
-        prepared
+        outcome
     }
 
+    /// Does what precedes a commit, stores the open transaction as prepared under `gid`, and leaves the session idle.
     async fn prepare_open(&mut self, gid: &str) -> SqlResult<()> {
         self.open_transaction(false)?;
         self.check_deferred(PREPARE, true).await?;
@@ -63,6 +67,7 @@ impl Session {
         if self.transaction.routines.origin.is_some() {
             advance_origin(&mut self.transaction()).await?;
         }
+
         let mut txn = self.transaction().locking_txn().await?;
         if txn.is_historical() {
             txn = self.gateway.client().begin().await?;
@@ -71,6 +76,7 @@ impl Session {
             let request = self.settings.lock_request(PREPARE);
             self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
         }
+
         let mut record = PreparedRecord::named(gid);
         record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
         record.owner = self.snapshot().user();
@@ -78,6 +84,8 @@ impl Session {
         record.prepared_us = self.gateway.now_us();
         record.table_locks = self.transaction.fence.uses();
         record.row_counts = self.transaction.cumulative.counters.transactional_counts();
+
+        // As in a commit, first wait for the release of table locks that an earlier ROLLBACK TO has started.
         self.transaction.tables.left().await;
         self.transaction.fence.begin_commit()?;
         if let Some(recorder) = ChangeRecorder::of(&txn) {
@@ -85,16 +93,19 @@ impl Session {
         }
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
+
         let queues = self.transaction.tables.detach(&txn);
         let bound = self.catalog.bound(&self.transaction.fence);
         let gateway = Arc::clone(&self.gateway);
         let transactions = gateway.prepared()?;
         let prepared = transactions.prepare(&txn, record, bound, limit).await;
         prepared.map_err(|error| self.transaction().prepare_error(error))?;
+
         if let Some(pending) = self.open_transaction(false)?.pending.take().map(Arc::unwrap_or_clone) {
             gateway.collect(pending.discarded);
             gateway.collect_indexes(pending.discarded_indexes);
         }
+
         // Settings treat PREPARE as a commit, but the transaction's id and its written rows have no outcome yet.
         self.transaction.cumulative.counters.discard_transactional_counts();
         self.backend.set_xid(0);
@@ -112,6 +123,7 @@ impl Session {
         let catalog = self.snapshot();
         let uses = self.transaction.fence.uses();
         let (notifications, listens) = self.backend.pending.lock().take();
+
         let changes = self.open_transaction(false)?.pending.as_ref().map(|pending| &pending.changes);
         let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
         if changes.is_some_and(has_temporary_object)
@@ -120,6 +132,7 @@ impl Session {
             let message = "cannot PREPARE a transaction that has operated on temporary objects";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let start_ts = self.open_transaction(false)?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
@@ -131,6 +144,7 @@ impl Session {
         if let Some((_, obstacle)) = obstacles.into_iter().find(|(is_present, _)| *is_present) {
             return Err(SqlError::unsupported(format!("{PREPARE} with {obstacle}")));
         }
+
         if gid.len() > MAX_GID_BYTES {
             let message = format!("transaction identifier \"{gid}\" is too long");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -147,6 +161,7 @@ impl Session {
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
         self.transaction.check_top_level(tag, &self.backend)?;
+
         let catalog = self.snapshot();
         let database = self.backend.database.id;
         let user = catalog.user();
@@ -161,6 +176,7 @@ impl Session {
             }
             Ok(())
         };
+
         let transactions = self.gateway.prepared()?;
         let record = transactions.finish(gid, commits, &authorize).await?;
         xid::record_outcome(&self.gateway, record.xid, commits);

@@ -25,6 +25,7 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// id that only this session knows.
 async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
     let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
+
     let reader = txn.client().begin().await?;
     let mut scan = reader.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
     while let Some(page) = scan.next_page().await? {
@@ -46,9 +47,11 @@ impl Transaction {
         let pending = open.pending.as_deref();
         let committed = catalog.of(database);
         let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();
+
         if has_publication(&committed) || pending.is_some_and(|pending| has_publication(&pending.catalog)) {
             ChangeRecorder::attach(txn, database);
         }
+
         if let Some(recorder) = ChangeRecorder::of(txn) {
             let catalog = pending.map_or(&committed, |pending| &pending.catalog);
             recorder.set_catalog(txn, (catalog, &committed), pending.map(|pending| &pending.changes));
@@ -72,9 +75,13 @@ impl TransactionAccess<'_> {
         let tables = Vec::from_iter(truncate::tables(before, statement)?.0.iter().map(|table| table.id));
         let Some(published) = tables.iter().copied().find(|id| before.publishes(*id)) else { return Ok(()) };
         let Some(txn) = self.recording_txn(published).await? else { return Ok(()) };
+
         let truncation =
             Truncation { tables, cascade: statement.cascade, restart_identity: statement.restart_identity };
-        ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, Note::Truncate(truncation)))
+        if let Some(recorder) = ChangeRecorder::of(&txn) {
+            recorder.note(&txn, Note::Truncate(truncation))?;
+        }
+        Ok(())
     }
 
     /// Stops recording the rows of a new table that is filled before it gets its final name, or becomes a materialized
@@ -109,20 +116,27 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
         }
         _ => return Err(SqlError::internal("pg_logical_emit_message has arguments of other types")),
     };
+
     if prefix.as_str().len() + content.len() > MAX_MESSAGE_BYTES {
         let message = format!("a logical message has at most {MAX_MESSAGE_BYTES} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
+
     let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
     let gateway = access.gateway;
     let database = access.backend.database.id;
     let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);
-    ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
-    let position = replication::Lsn::at(if transactional {
-        txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?
+    if let Some(recorder) = ChangeRecorder::of(&txn) {
+        recorder.note(&txn, note)?;
+    }
+
+    let position_ts = if transactional {
+        txn.make_room().await?;
+        Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0)
     } else {
         txn.commit(CommitOptions::default()).await?
-    });
+    };
+    let position = replication::Lsn::at(position_ts);
     Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()))
 }

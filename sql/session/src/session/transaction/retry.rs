@@ -103,6 +103,7 @@ impl Session {
             is_in_vacuum: _,
             ddl_commands: _,
         } = &transaction.routines;
+
         RetryCheckpoint {
             notice_counts: (outbox.notice_count(), backend.notice_count()),
             parameter_changes: outbox.parameter_change_count(),
@@ -116,6 +117,7 @@ impl Session {
     pub(crate) fn rewind(&mut self, checkpoint: &RetryCheckpoint) {
         let RetryCheckpoint { notice_counts: _, parameter_changes: changes, settings, sequences, unnamed_cursors } =
             checkpoint;
+
         self.rollback();
         self.discard_notices(checkpoint);
         self.outbox.truncate_parameter_changes(*changes);

@@ -48,7 +48,9 @@ impl Transaction {
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
         txn.set_writer_id(id);
-        self.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
+        for (_, filling) in self.fills.tables().iter() {
+            filling.set_writer_id(id);
+        }
     }
 }
 
@@ -57,16 +59,19 @@ impl Session {
     pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
         let txn = self.transaction().locking_txn().await?;
+
         let values = self.settings.values();
         let advisory = self.backend.advisory.place();
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
+
         let open = self.open_transaction(false)?;
         if open.savepoints.len() == MAX_SAVEPOINTS {
             let message = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
+
         let last = open.savepoints.last().map(|savepoint| &savepoint.schema);
         let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), last).await?;
         let settings = (values, open.settings.clone());
@@ -89,6 +94,7 @@ impl Session {
             deferred,
             noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
         });
+
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
         self.transaction.update_writer_id();
         Ok(())
@@ -97,48 +103,57 @@ impl Session {
     /// Removes a savepoint and all later ones, and keeps the changes made since.
     pub(crate) fn release_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let open = self.open_transaction(false)?;
-        let at = find_savepoint(open, name)?;
-        let read_only = open.savepoints[at].read_only;
-        open.savepoints.truncate(at);
-        open.large_objects.release(at);
+        let position = find_savepoint(open, name)?;
+        let read_only = open.savepoints[position].read_only;
+
+        open.savepoints.truncate(position);
+        open.large_objects.release(position);
         open.read_only = read_only;
-        self.portals.release(at);
+
+        self.portals.release(position);
         self.backend.sequences.set_read_only(read_only);
-        self.transaction.cumulative.counters.end_subtransactions(at, true);
+        self.transaction.cumulative.counters.end_subtransactions(position, true);
         self.transaction.update_writer_id();
         Ok(())
     }
 
     /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
     pub(crate) async fn rollback_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
-        let (at, schema, pending) = match &self.transaction.state {
+        let (position, schema, pending) = match &self.transaction.state {
             TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
-                let at = find_savepoint(open, name)?;
-                (at, open.savepoints[at].schema.clone(), open.pending.clone())
+                let position = find_savepoint(open, name)?;
+                (position, open.savepoints[position].schema.clone(), open.pending.clone())
             }
             _ => return Err(no_savepoint_error(name)),
         };
+
+        // Compute the restored schema before anything is undone, so that an error here leaves the transaction as it
+        // was.
         let gateway = Arc::clone(&self.gateway);
         let (restored, moves) =
             run_interruptible(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
+
         let (TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. }) =
             &mut self.transaction.state
         else {
             return Err(no_savepoint_error(name));
         };
+        // An error has started to release row locks in the background. That must end before rows are locked again.
         let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
         if let Some(unlocking) = unlocking {
             unlocking.await;
         }
-        open.savepoints.truncate(at + 1);
-        open.large_objects.roll_back_to(at);
-        let moved = Vec::from_iter(moves.iter().map(|(from, _)| *from));
-        self.portals.roll_back_to(at, |portal| {
-            pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
+
+        open.savepoints.truncate(position + 1);
+        open.large_objects.roll_back_to(position);
+        let moved_storage = Vec::from_iter(moves.iter().map(|(from, _)| *from));
+        self.portals.roll_back_to(position, |portal| {
+            pending.as_ref().is_some_and(|pending| portal.still_reads(&moved_storage, &pending.catalog))
         });
-        open.read_only = open.savepoints[at].read_only;
+        open.read_only = open.savepoints[position].read_only;
+
         if let Some(txn) = &open.txn
-            && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
+            && let Err(error) = txn.roll_back_to(&open.savepoints[position].place).await
         {
             // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
             // more.
@@ -147,29 +162,39 @@ impl Session {
             self.abort_after_error(false);
             return Err(error.into());
         }
-        self.backend.advisory.end_since(open.savepoints[at].advisory);
-        let (used, locked) = open.savepoints[at].tables;
+
+        // The locks end only after the writes that they protect are undone.
+        self.backend.advisory.end_since(open.savepoints[position].advisory);
+        let (used, locked) = open.savepoints[position].tables;
         self.transaction.fence.end_since(used);
         self.transaction.tables.end_since(locked);
-        self.backend.pending.lock().roll_back_to(open.savepoints[at].notifications);
-        open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
-        let (values, ended) = open.savepoints[at].settings.clone();
+
+        self.backend.pending.lock().roll_back_to(open.savepoints[position].notifications);
+        open.deferred.lock().roll_back_to(&open.savepoints[position].deferred);
+
+        let (values, settings_at_end) = open.savepoints[position].settings.clone();
         // `open.settings` has the values to apply when the transaction commits or rolls back. Reset it to its state at
         // the savepoint. If no SET had run by then, the savepoint's values apply in both cases.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
-        open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
+        if open.settings.is_some() {
+            open.settings = Some(settings_at_end.unwrap_or_else(unchanged));
+        }
         let changes = self.settings.restore(&values);
         self.outbox.add_parameter_changes(changes);
+
+        // A failed transaction is usable again.
         if self.transaction.status() == TransactionStatus::Failed
             && let TransactionState::Failed { resumable: Some(open), .. } =
                 std::mem::replace(&mut self.transaction.state, TransactionState::Idle)
         {
             self.transaction.state = TransactionState::Open(open);
         }
+
         self.transaction.update_timer(&self.settings, &self.gateway, &self.backend);
-        self.transaction.cumulative.counters.end_subtransactions(at, false);
-        self.transaction.cumulative.counters.begin_subtransaction(at + 1);
-        self.transaction().restore_schema(at, restored, moves).await?;
+        self.transaction.cumulative.counters.end_subtransactions(position, false);
+        self.transaction.cumulative.counters.begin_subtransaction(position + 1);
+
+        self.transaction().restore_schema(position, restored, moves).await?;
         // Another session that hears of the rollback from the client must find the locks free.
         self.transaction.locks_released(&self.backend).await;
         Ok(())
@@ -189,6 +214,7 @@ impl Session {
         Ok(position)
     }
 
+    /// Rolls back to the savepoint that [`Self::begin_subtransaction`] has set at `position`.
     pub(crate) async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
         let fills = self.open_transaction(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
         for (txn, place) in fills.unwrap_or_default() {
@@ -199,37 +225,42 @@ impl Session {
 }
 
 impl TransactionAccess<'_> {
-    /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
+    /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the storage created since.
     async fn restore_schema(
         &mut self,
-        at: usize,
+        position: usize,
         restored: Option<PendingDdl>,
         moves: Vec<StorageMove>,
     ) -> SqlResult<()> {
         let gateway = Arc::clone(self.gateway);
         let open = self.open(false)?;
-        if let Some(now) = &open.pending {
-            let (storage, indexes) = now.made_since(restored.as_ref());
+        if let Some(pending) = &open.pending {
+            let (storage, indexes) = pending.made_since(restored.as_ref());
             gateway.collect(storage);
             gateway.collect_indexes(indexes);
         }
+
         open.pending = restored.map(Arc::new);
         let txn = open.txn.clone();
         if let Some(txn) = &txn {
-            open.savepoints[at].writer_id = txn.new_writer_id();
+            open.savepoints[position].writer_id = txn.new_writer_id();
             if let Some(recorder) = ChangeRecorder::of(txn) {
-                recorder.roll_back_to(open.savepoints[at].noted_catalog.clone());
+                recorder.roll_back_to(open.savepoints[position].noted_catalog.clone());
             }
         }
+
         if !moves.is_empty() {
             // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
             // savepoint, because the transaction may roll back to it again.
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
-            open.savepoints[at].schema = schema?;
+            open.savepoints[position].schema = schema?;
         }
+
         self.transaction.update_writer_id();
         self.rebase();
-        txn.iter().for_each(|txn| self.transaction.update_recorder(txn, self.catalog, self.backend));
+        if let Some(txn) = &txn {
+            self.transaction.update_recorder(txn, self.catalog, self.backend);
+        }
         catalog::user_types::learn(&self.snapshot());
         Ok(())
     }

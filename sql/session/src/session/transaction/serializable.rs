@@ -41,6 +41,7 @@ impl OpenTransaction {
         if self.txn.is_some() && self.first_snapshot != FirstSnapshot::AtFirstRead {
             return too_late("must be called before any query");
         }
+
         self.deferrable = deferrable;
         Ok(())
     }
@@ -66,9 +67,11 @@ impl TransactionAccess<'_> {
             loop {
                 let txn = self.locking_txn().await?.with_late_snapshot().await?;
                 self.backend.set_read_only();
-                let waited = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
+
+                let wait_outcome = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
                 self.backend.set_safe_snapshot_blockers(Vec::new());
-                waited?;
+                wait_outcome?;
+
                 if txn.make_snapshot_safe() {
                     let open = self.open(false)?;
                     open.first_snapshot = FirstSnapshot::AtBegin;
@@ -97,12 +100,14 @@ async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> Sq
             && session.database_id == backend.database.id
             && !session.read_only
     };
+
     loop {
         let sessions = txn.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let blockers = Vec::from_iter(sessions.filter(is_blocker).map(|session| session.transaction));
         if blockers.is_empty() {
             return Ok(());
         }
+
         backend.set_safe_snapshot_blockers(blockers);
         gateway.config().clock.sleep(pause).await;
         pause = (2 * pause).min(MAX_PAUSE);

@@ -30,10 +30,12 @@ impl TransactionAccess<'_> {
                 "cannot export a snapshot from a subtransaction",
             ));
         }
+
         let txn = self.txn().await?;
         if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
+
         self.transaction.routines.snapshot_exporter = Some(txn.start_ts());
         Ok(format_snapshot_id(self.backend.pid, txn.read_ts().await?))
     }
@@ -55,25 +57,29 @@ impl TransactionAccess<'_> {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
         }
+
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
         let (pid, ts) = parse_snapshot_id(identifier).ok_or_else(invalid)?;
+
         let client = self.gateway.client().clone();
         // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
         // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let exporter = sessions.find(|session| {
-            let is_of_slot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
-            session.pid == pid && (is_of_slot || (1..=ts.0).contains(&session.transaction))
+            let is_slot_snapshot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
+            session.pid == pid && (is_slot_snapshot || (1..=ts.0).contains(&session.transaction))
         });
         let exporter = exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?;
+
         if exporter.database_id != self.backend.database.id {
             return Err(SqlError::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "cannot import a snapshot from a different database",
             ));
         }
+
         self.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();

@@ -32,11 +32,12 @@ fn relations_of_view(view: &catalog::Object, catalog: &CatalogSnapshot) -> SqlRe
     let text = format!("TABLE {}", pg::parsed::qualified_name(&view.schema, &view.name));
     let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("a view has no name"))?;
     let analysis = analyzer::analyze(&parsed, &catalog.shared(), &[], false, &pg::SessionSnapshot::default())?;
-    let mut found = Vec::new();
+
+    let mut relations = Vec::new();
     pg::tree::visit_queries(analysis.into_single()?.query(), &mut |query| {
-        found.extend(query.relations.iter().map(|relation| (relation.oid, relation.permissions.check_as)));
+        relations.extend(query.relations.iter().map(|relation| (relation.oid, relation.permissions.check_as)));
     });
-    Ok(found)
+    Ok(relations)
 }
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
@@ -47,7 +48,8 @@ fn lock_targets(
     only: bool,
     mode: Mode,
 ) -> SqlResult<Vec<(u32, String)>> {
-    let any = acl::UPDATE
+    // Any one of these privileges allows the lock.
+    let sufficient_privileges = acl::UPDATE
         | acl::DELETE
         | acl::TRUNCATE
         | acl::MAINTAIN
@@ -56,29 +58,34 @@ fn lock_targets(
             Mode::RowShare | Mode::RowExclusive => acl::INSERT,
             _ => 0,
         };
-    let family = |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
-    let found = match catalog.relation(name) {
+
+    let with_descendants =
+        |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
+    let securable = match catalog.relation(name) {
         Ok(table) => {
-            catalog.check_columns(table, &[], any)?;
+            catalog.check_columns(table, &[], sufficient_privileges)?;
             return Ok(family(table.id).filter(|(id, _)| !only || *id == table.id).collect());
         }
         Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
     };
+
+    // The relation is not a table. Of the other kinds, only a view can be locked, with all that it reads.
     let view_of =
         |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|object| object.kind == pg::ObjectKind::View);
-    let Some(view) = view_of(found.oid) else {
-        return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name)));
+    let Some(view) = view_of(securable.oid) else {
+        return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", securable.class.noun(), securable.name)));
     };
-    catalog.check(&found, any)?;
+    catalog.check(&securable, sufficient_privileges)?;
+
     let mut targets = vec![(view.id, view.name.clone())];
-    for (oid, through) in relations_of_view(view, catalog)? {
+    for (oid, checked_as) in relations_of_view(view, catalog)? {
         let Some(relation) = catalog.securable(oid) else { continue };
         match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
             (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
             (_, Some(table)) if relation.class == Class::Table => targets.extend(family(table.id)),
             _ => continue,
         }
-        if catalog.held(catalog.reader(through), &relation).privileges & any == 0 {
+        if catalog.held(catalog.reader(checked_as), &relation).privileges & sufficient_privileges == 0 {
             return Err(relation.refusal());
         }
     }
@@ -91,11 +98,11 @@ fn check_cron_lock(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: M
     if mode < Mode::Share || catalog.is_superuser() {
         return Ok(());
     }
+
     if catalog.cron_members().iter().any(|(member, _)| targets.iter().any(|(id, _)| id == member)) {
-        Err(denied("must be superuser to lock a table of pg_cron in this mode"))
-    } else {
-        Ok(())
+        return Err(denied("must be superuser to lock a table of pg_cron in this mode"));
     }
+    Ok(())
 }
 
 impl Transaction {
@@ -108,14 +115,16 @@ impl Transaction {
         past: bool,
         catalog: &LeasedCatalog,
     ) -> SqlResult<FenceOutcome> {
-        let planned = match &self.state {
+        let planned_version = match &self.state {
             TransactionState::Open(open) => {
                 open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version)
             }
             _ => snapshot.version,
         };
-        let entered = self.fence.enter(tables, past, planned, || catalog.current_version());
-        self.fence.check().map(|()| entered)
+
+        let outcome = self.fence.enter(tables, past, planned_version, || catalog.current_version());
+        self.fence.check()?;
+        Ok(outcome)
     }
 
     /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
@@ -136,26 +145,29 @@ impl TransactionAccess<'_> {
         if self.transaction.is_as_of() {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
+
         let mode = Mode::ALL[lock.mode];
         let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
         for target in &lock.tables {
             let lease = self.catalog.held();
             self.guard().run(lease).await?;
-            let mut locked = Vec::new();
+
+            let mut locked_targets = Vec::new();
             // Resolve the name again after locking, until the result is stable. Another session may have dropped or
             // replaced a relation during the lock wait.
             loop {
                 let targets = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
                 check_cron_lock(&self.snapshot(), &targets, mode)?;
-                if targets == locked {
+                if targets == locked_targets {
                     break;
                 }
+
                 for (id, name) in &targets {
                     if !is_uncommitted(self.catalog, *id) {
                         self.lock_table_by_id(*id, name, mode, &lock_request).await?;
                     }
                 }
-                locked = targets;
+                locked_targets = targets;
             }
         }
         Ok(RunningStatement::completed("LOCK TABLE"))
@@ -179,6 +191,7 @@ impl TransactionAccess<'_> {
             if missing.is_empty() {
                 return Ok(());
             }
+
             for (id, mode) in missing {
                 let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
                 self.lock_table_by_id(id, &name, mode, &lock_request).await?;
@@ -192,6 +205,7 @@ impl TransactionAccess<'_> {
     /// Returns `false` if another transaction has changed one of them first. By then this node's catalog includes that
     /// change, so the caller can retry the statement at once.
     pub(crate) async fn lock_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+        // `pending` also has the changes of the transaction's earlier statements, which have locked theirs already.
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
@@ -199,16 +213,19 @@ impl TransactionAccess<'_> {
             id.is_none_or(|id| !is_uncommitted(self.catalog, id))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
+
         let mut objects = Vec::from_iter(&pending.changes.put_objects);
         objects.retain(|new| {
             let old = earlier.as_ref().and_then(|earlier| earlier.catalog.object(new.id));
             old.is_none_or(|old| !Arc::ptr_eq(old, new))
         });
+
         let database = self.backend.database.id;
         let expected = &pending.changes.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|new| expected.contains_key(&new.id));
         overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
+
         let mut keys = BTreeSet::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
         let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
         let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
@@ -217,6 +234,8 @@ impl TransactionAccess<'_> {
         if keys.is_empty() {
             return Ok(true);
         }
+
+        // After the wait for the locks, bring this node's catalog up to date with what their holders have committed.
         let keys = Vec::from_iter(keys);
         let client = self.gateway.client().clone();
         let tables = Arc::clone(&self.transaction.tables);
@@ -227,14 +246,16 @@ impl TransactionAccess<'_> {
             tables.reach_version(store::version(&client.begin().await?).await?).await
         };
         self.guard().run(locking).await?;
+
+        // The statement is still valid if everything that it has changed is as the statement found it.
         let newest = self.catalog.current();
         let newest_of_database = self.catalog.of(database);
-        let is_known =
+        let is_expected_namesake =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
             && altered.iter().all(|new| newest.object(new.id).map(|old| &old.version) == expected.get(&new.id))
             && dropped.iter().all(|id| newest.has(*id))
-            && overloads.iter().all(|new| newest_of_database.namesakes(new).all(is_known)))
+            && overloads.iter().all(|new| newest_of_database.namesakes(new).all(is_expected_namesake)))
     }
 
     /// Locks a table by its id.
@@ -254,19 +275,26 @@ impl TransactionAccess<'_> {
         if fence.held(table).cover(mode) {
             return Ok(());
         }
+
         // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
         // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
-        let (txn, entering) = futures::future::join(self.locking_txn(), client.begin()).await;
+        let (txn, holder_txn) = futures::future::join(self.locking_txn(), client.begin()).await;
         let txn = txn?;
-        let entering = entering?;
+        let holder_txn = holder_txn?;
+
         fence.wants(Some((table, mode)));
-        let taken = self.guard().run(tables.take((&txn, entering), &fence, (table, mode), lock_request)).await;
+        let is_granted = self.guard().run(tables.take((&txn, holder_txn), &fence, (table, mode), lock_request)).await;
         fence.wants(None);
         fence.check()?;
-        if taken? { Ok(()) } else { Err(not_available(name)) }
+
+        if !is_granted? {
+            return Err(not_available(name));
+        }
+        Ok(())
     }
 
+    /// Locks a table in a mode of queries or DML. Fails with 55P03 if NOWAIT would have to wait.
     async fn take_weak_lock(
         &mut self,
         table: u32,
@@ -296,10 +324,11 @@ impl TransactionAccess<'_> {
             let tables = Arc::clone(&self.transaction.tables);
             let txn = self.locking_txn().await?;
             let request = WeakLockRequest { table, mode, held: fence.held(table) };
+
             fence.wants(Some((table, mode)));
-            let waited = self.guard().run(tables.wait(&txn, request, lock_request)).await;
+            let outcome = self.guard().run(tables.wait(&txn, request, lock_request)).await;
             fence.wants(None);
-            waited
+            outcome
         })
     }
 
@@ -337,19 +366,24 @@ impl TransactionAccess<'_> {
         if !self.lock_while_valid(query, &query.locks)? {
             return Ok(false);
         }
-        Ok(query.statement().check_privileges().map(|()| true)?)
+        query.statement().check_privileges()?;
+        Ok(true)
     }
 
+    /// Takes `locks` for a query, and blocks the thread while it waits. Returns `false` if the catalog has changed so
+    /// that the query must be analysed again.
     pub(crate) fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
         loop {
             let catalog = self.snapshot();
             if !query.is_valid(&catalog) {
                 return Ok(false);
             }
-            if self.transaction.try_fast_path_lock(locks, &catalog, self.transaction.is_as_of(), self.catalog)?
-                == FenceOutcome::Yes
-                || thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))??
-            {
+
+            let is_past = self.transaction.is_as_of();
+            if self.transaction.try_fast_path_lock(locks, &catalog, is_past, self.catalog)? == FenceOutcome::Yes {
+                return Ok(true);
+            }
+            if thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))?? {
                 return Ok(true);
             }
         }
@@ -358,9 +392,10 @@ impl TransactionAccess<'_> {
     /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
     /// snapshot.
     pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
-        let named = prepared.plan.dependencies();
+        let named_oids = prepared.plan.dependencies();
         let mut tables = prepared.plan.tables.to_vec();
-        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
+        tables.retain(|(id, _)| named_oids.contains(&pg::oids::oid_of(*id)));
+
         let mut catalog = self.snapshot();
         if self.snapshot_before_wait().await?.is_some() {
             self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));

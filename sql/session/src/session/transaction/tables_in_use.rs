@@ -27,13 +27,15 @@ impl Session {
         after: &PendingDdl,
         tag: &str,
     ) -> SqlResult<()> {
-        let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        let named_ids = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
         let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
-        let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
-        let (firings, mut checks, unique_values) = {
+        let is_changed = |id: u32| named_ids.contains(&id) || storage(before, id) != storage(&after.catalog, id);
+
+        let (trigger_tables, mut check_tables, unique_values) = {
             let mut deferred = self.open_transaction(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
+
         // Count a deferred uniqueness check as pending only if its value currently has a duplicate. PostgreSQL queues
         // such a check only in that case.
         for ((table, index), values) in unique_values {
@@ -42,17 +44,20 @@ impl Session {
             let (reader, _) = self.transaction().reader().await?;
             let reader = reader.at_fresh_snapshot();
             if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
-                checks.insert(table.id);
+                check_tables.insert(table.id);
             }
         }
-        let excluding = self.open_transaction(false)?.deferred.lock().exclusion_tables();
-        for id in excluding {
+
+        // Likewise, a deferred exclusion check is pending only if two rows conflict now.
+        let exclusion_tables = self.open_transaction(false)?.deferred.lock().exclusion_tables();
+        for id in exclusion_tables {
             if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
                 && Box::pin(self.has_exclusion_conflict(table)).await?
             {
-                checks.insert(id);
+                check_tables.insert(id);
             }
         }
+
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
             Some(_) => portal.hold != HoldState::Held,
             // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
@@ -63,15 +68,19 @@ impl Session {
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
-        let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
-        for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
+        let query_tables =
+            Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
+
+        for table in query_tables.iter().chain(&trigger_tables).chain(&check_tables).filter_map(|id| before.by_id(*id))
+        {
             // Refuse the statement if it drops or rewrites the table. With deferred triggers pending, also refuse a
             // change of columns, because the queued rows have the old ones.
-            let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
-                now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
+            let is_replaced = after.catalog.by_id(table.id).is_none_or(|new_table| {
+                new_table.storage_id != table.storage_id
+                    || trigger_tables.contains(&table.id) && new_table.columns != table.columns
             });
-            if is_replaced || named.contains(&table.id) {
-                let reason = if read.contains(&table.id) {
+            if is_replaced || named_ids.contains(&table.id) {
+                let reason = if query_tables.contains(&table.id) {
                     "is being used by active queries in this session"
                 } else {
                     "has pending trigger events"
@@ -91,6 +100,7 @@ impl Session {
         let reader = self.transaction().reader().await?.0.at_fresh_snapshot();
         let guard = self.guard();
         let evaluator = &SessionEvaluator::new(self);
+
         for index in &target.indexes {
             let search = ExclusionSearch { target, index, evaluator };
             if index.exclusion().is_some_and(|deferral| deferral != Deferral::Never)
@@ -118,6 +128,7 @@ fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
         },
         _ => return Vec::new(),
     };
+
     let tables = tables.unwrap_or_default();
     let actions = if let Ddl::AlterTable(alter) = statement { &alter.actions[..] } else { &[] };
     let is_dropped =

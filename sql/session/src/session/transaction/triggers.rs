@@ -28,7 +28,7 @@ impl Session {
         statement: &Truncate,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let with_triggers = |session: &Session| {
+        let tables_with_triggers = |session: &Session| {
             let catalog = session.snapshot();
             let tables = truncate::tables(&catalog, statement).map(|(tables, _)| tables).unwrap_or_default();
             Vec::from_iter(tables.iter().map(|table| table.id).filter(|id| catalog.has_triggers(*id)))
@@ -36,15 +36,19 @@ impl Session {
         if with_triggers(self).is_empty() {
             return self.run_schema_change(change, single).await;
         }
+
         self.transaction().begin_schema_change(change).await?;
+        // Look the tables up again, because the catalog may have changed during the wait for their locks.
         let tables = with_triggers(self);
         self.fire_truncate(&tables, Timing::BeforeStatement)?;
-        let done = self.run_schema_change(change, false).await?;
+        // The change must not commit by itself, since an AFTER trigger can still fail.
+        let running = self.run_schema_change(change, false).await?;
         self.fire_truncate(&tables, Timing::AfterStatement)?;
+
         if single {
             self.commit().await?;
         }
-        Ok(done)
+        Ok(running)
     }
 
     fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
@@ -54,6 +58,7 @@ impl Session {
             if catalog.by_id(*id).is_none() {
                 continue;
             }
+
             let catalog = catalog.shared();
             let triggers = triggers(
                 &catalog,
@@ -80,22 +85,25 @@ impl Session {
         else {
             return Ok(());
         };
-        let at = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
-        if at == cache.len() {
+
+        let position = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
+        if position == cache.len() {
             let catalog = catalog.shared();
             let updated = (0..table.columns.len()).collect();
             let triggers =
                 triggers(&catalog, &Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
             cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog, triggers });
         }
-        let Some(trigger) = cache[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
+
+        let Some(trigger) = cache[position].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
             return Ok(());
         };
+
         let depth = self.settings.frame_depth();
         if self.settings.switches_role_for_trigger(role) {
             self.settings_editor().enter_frame(&[], Some(role))?;
         }
-        let result = self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
+        let result = self.with_runtime(&cache[position].catalog, HostScope::default(), |_, runtime| {
             Ok(executor::call_trigger(trigger, old, new, &[None, None], runtime).map(drop)?)
         });
         self.settings.leave_frames(depth);
