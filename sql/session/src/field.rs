@@ -22,10 +22,12 @@ impl Field {
     pub fn computed(name: impl Into<String>, column_type: impl Into<ColumnType>) -> Self {
         Field { name: name.into(), table_oid: 0, column_id: 0, column_type: column_type.into(), format: Format::Text }
     }
+
     /// Returns the encoder that converts rows with these columns to Arrow.
     pub fn encoder(fields: &[Field]) -> interchange::Encoder {
         interchange::Encoder::new(fields.iter().map(|field| (field.name.as_str(), field.column_type)))
     }
+
     /// Returns the type oid and modifier that clients see. For a domain these are the base type's.
     pub fn wire_type(&self) -> (u32, i32) {
         let oid = self.column_type.pg_type.oid();
@@ -35,6 +37,7 @@ impl Field {
             _ => (oid, type_mod),
         }
     }
+
     /// Returns `pg_type.typlen` of the type that clients see.
     pub fn type_len(&self) -> i16 {
         PgType::from_oid(self.wire_type().0).unwrap_or(PgType::Unknown).row().len

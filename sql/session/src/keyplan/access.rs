@@ -40,25 +40,29 @@ impl KeyValue {
     /// Evaluates the expression and converts the result to the key column's type. Fails with 0A000 if it is a range
     /// bound of type numeric with more digits than a key can hold.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<FittedValue> {
-        Ok(match (self.scalar.eval(env)?, &self.cast) {
-            (Datum::Null, _) => FittedValue::Nothing,
+        let datum = self.scalar.eval(env)?;
+        match (datum, &self.cast) {
+            (Datum::Null, _) => Ok(FittedValue::Nothing),
             (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.column_type)) {
-                Err(_) if self.comparison == Comparison::Equal => FittedValue::Nothing,
-                narrow => FittedValue::Value(Datum::Numeric(narrow?)),
+                // No key equals a number that has more digits than a key can hold.
+                Err(_) if self.comparison == Comparison::Equal => Ok(FittedValue::Nothing),
+                narrow => Ok(FittedValue::Value(Datum::Numeric(narrow?))),
             },
             (Datum::Text(text), _) if self.column_type == PgType::Bpchar => {
-                FittedValue::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
+                // Trailing blanks do not count when `char(n)` values are compared.
+                let unpadded_len = text.as_str().trim_end_matches(' ').len();
+                Ok(FittedValue::Value(Datum::Text(text.truncated(unpadded_len))))
             }
-            (datum, None) => FittedValue::Value(datum),
-            (datum, Some(cast)) => {
-                match cast.call(std::slice::from_ref(&datum), env) {
-                    Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {
-                        if datum.as_i64() < Some(0) { FittedValue::Below } else { FittedValue::Above }
-                    }
-                    cast => FittedValue::Value(cast?),
+            (datum, None) => Ok(FittedValue::Value(datum)),
+            (datum, Some(cast)) => match cast.call(std::slice::from_ref(&datum), env) {
+                // An integer outside the column's range is no error: it lies below or above all keys.
+                Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {
+                    let is_negative = datum.as_i64() < Some(0);
+                    Ok(if is_negative { FittedValue::Below } else { FittedValue::Above })
                 }
-            }
-        })
+                converted => Ok(FittedValue::Value(converted?)),
+            },
+        }
     }
 }
 
@@ -126,7 +130,9 @@ pub fn select(
     if let Some(selection) = selection {
         collect_conjuncts(selection, &mut conjuncts);
     }
+
     let primary = primary_key_selection(compiler, table, &conjuncts);
+    // The number of equalities on the primary key, or `None` if the key does not narrow the read.
     let key_equalities = match &primary {
         Ok(Selection { access: Access::Points(_), .. }) | Err(CompileError::Error(_)) => return primary,
         Ok(Selection { access: Access::Range { prefix, low, high }, .. }) => {
@@ -134,23 +140,27 @@ pub fn select(
         }
         Err(_) => None,
     };
+
+    // An index cannot help if there is no condition, or if the key's range serves all of them.
     let has_filter = primary.as_ref().is_ok_and(|primary| primary.filter.is_some());
     if conjuncts.is_empty() || (key_equalities.is_some() && !has_filter) {
         return primary;
     }
+
     let is_narrower = |access: &Access| match access {
         Access::Points(_) => true,
         Access::Range { prefix, .. } => key_equalities.is_none_or(|count| prefix.len() > count),
     };
     match index_selection(compiler, table, &conjuncts) {
-        Ok(Some(found)) if is_narrower(&found.access) => {
-            Ok(Selection { replaces_key_range: key_equalities.is_some(), ..found })
+        Ok(Some(secondary)) if is_narrower(&secondary.access) => {
+            Ok(Selection { replaces_key_range: key_equalities.is_some(), ..secondary })
         }
         Ok(_) | Err(CompileError::Unknown) => primary,
         Err(error) => Err(error),
     }
 }
 
+/// Turns the conditions on the primary key into a key access, and the other conditions into a filter.
 fn primary_key_selection(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -163,10 +173,12 @@ fn primary_key_selection(
             filters.push(compile_filter(compiler, conjunct)?);
         }
     }
+
     let access = primary_key_access(bounds)?;
     if spans_shards(&access, table.hash_shards) {
         return Err(CompileError::Unknown);
     }
+
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
     Ok(Selection { index: None, access, filter, replaces_key_range: false })
 }
@@ -193,7 +205,7 @@ fn index_selection(
     conjuncts: &[&Expr],
 ) -> Result<Option<Selection>, CompileError> {
     let mut best: Option<((bool, usize, usize), Selection)> = None;
-    for (place, index) in table.indexes.iter().enumerate().filter(|(_, index)| index.public) {
+    for (index_position, index) in table.indexes.iter().enumerate().filter(|(_, index)| index.public) {
         let key: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
         let mut bounds: Vec<ColumnBounds> = key.iter().map(|_| ColumnBounds::default()).collect();
         let mut filters = Vec::with_capacity(conjuncts.len());
@@ -201,10 +213,11 @@ fn index_selection(
             record_bounds(compiler, table, &key, conjunct, &mut bounds)?;
             filters.push(compile_filter(compiler, conjunct)?);
         }
+
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
         if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank) {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
-            best = Some((rank, Selection { index: Some(place), access, filter, replaces_key_range: false }));
+            best = Some((rank, Selection { index: Some(index_position), access, filter, replaces_key_range: false }));
         }
     }
     Ok(best.map(|(_, selection)| selection))
@@ -215,21 +228,23 @@ fn index_selection(
 ///
 /// Also returns a rank, higher for a better index: (is a point lookup, equality columns, range bounds).
 fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
-    let single = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
+    let has_one_value = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
     let width = bounds.len();
-    let fixed = bounds.iter().take_while(|column| single(column)).count();
+    let prefix_len = bounds.iter().take_while(|column| has_one_value(column)).count();
     let mut bounds = bounds.into_iter();
     let prefix: Vec<KeyValue> =
-        bounds.by_ref().take(fixed).flat_map(|column| column.equal.unwrap_or_default()).collect();
-    if fixed == width && unique {
-        return Some(((true, fixed, 0), Access::Points([prefix].into())));
+        bounds.by_ref().take(prefix_len).flat_map(|column| column.equal.unwrap_or_default()).collect();
+
+    if prefix_len == width && unique {
+        return Some(((true, prefix_len, 0), Access::Points([prefix].into())));
     }
+
     let next = bounds.next().unwrap_or_default();
-    let sides = usize::from(next.low.is_some()) + usize::from(next.high.is_some());
-    if fixed == 0 && sides < 2 {
+    let bound_count = usize::from(next.low.is_some()) + usize::from(next.high.is_some());
+    if prefix_len == 0 && bound_count < 2 {
         return None;
     }
-    Some(((false, fixed, sides), Access::Range { prefix, low: next.low, high: next.high }))
+    Some(((false, prefix_len, bound_count), Access::Range { prefix, low: next.low, high: next.high }))
 }
 
 fn collect_conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
@@ -256,15 +271,17 @@ fn record_bounds(
         Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINTS => {
             let column = compiler.expr(expr)?;
             let Some(at) = key_column(key, &column) else { return Err(CompileError::Unknown) };
+            // Compiling `column = item` gives each item the type that it has in the comparison.
             let mut values = Vec::with_capacity(list.len());
             for item in list {
-                let probe =
+                let equality =
                     Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
-                let Some((_, value)) = column_comparison(table, key, &compiler.expr(&probe)?.scalar)? else {
+                let Some((_, value)) = column_comparison(table, key, &compiler.expr(&equality)?.scalar)? else {
                     return Err(CompileError::Unknown);
                 };
                 values.push(value);
             }
+
             if bounds[at].equal.is_some() {
                 return Err(CompileError::Unknown);
             }
@@ -273,16 +290,18 @@ fn record_bounds(
         }
         Expr::BinaryOp { .. } | Expr::Between { .. } => {
             let compiled = compiler.expr(conjunct)?.scalar;
+            // BETWEEN compiles to two comparisons.
             let parts = match compiled {
                 Scalar::And(a, b) => vec![*a, *b],
                 other => vec![other],
             };
-            let found: Option<Vec<_>> =
+            let comparisons: Option<Vec<_>> =
                 parts.iter().map(|part| column_comparison(table, key, part)).collect::<Result<_, _>>()?;
-            let Some(found) = found else { return Ok(false) };
+            let Some(comparisons) = comparisons else { return Ok(false) };
+
             // Each column can contribute one equality, one lower bound and one upper bound to the key range. A
             // condition that needs one already taken becomes a row filter; for BETWEEN, as a whole.
-            let taken = |(at, value): &(usize, KeyValue)| {
+            let is_already_bounded = |(at, value): &(usize, KeyValue)| {
                 let column_bounds = &bounds[*at];
                 match value.comparison {
                     Comparison::Equal => column_bounds.equal.is_some(),
@@ -290,10 +309,11 @@ fn record_bounds(
                     Comparison::Below { .. } => column_bounds.high.is_some(),
                 }
             };
-            if found.iter().any(taken) {
+            if comparisons.iter().any(is_already_bounded) {
                 return Ok(false);
             }
-            for (at, value) in found {
+
+            for (at, value) in comparisons {
                 match value.comparison {
                     Comparison::Equal => bounds[at].equal = Some(vec![value]),
                     Comparison::Above { inclusive } => bounds[at].low = Some(Bound { value, inclusive }),
@@ -306,6 +326,7 @@ fn record_bounds(
     }
 }
 
+/// Returns the position in `key` of the column that `expr` is; `None` if it is no key column.
 fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
     let Scalar::Column(column) = expr.scalar else { return None };
     key.iter().position(|at| *at == column)
@@ -319,25 +340,29 @@ fn column_comparison(
     scalar: &Scalar,
 ) -> Result<Option<(usize, KeyValue)>, CompileError> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
-    let (column, constant) = match operands[..] {
+    let (column, constant_side) = match operands[..] {
         [Scalar::Column(column), _] => (column, 1),
         [_, Scalar::Column(column)] => (column, 0),
         _ => return Ok(None),
     };
-    let Some(at) = key.iter().position(|at| *at == column).filter(|_| operands[constant].is_constant()) else {
+    let Some(at) = key.iter().position(|at| *at == column).filter(|_| operands[constant_side].is_constant()) else {
         return Ok(None);
     };
+
     let inclusive = operator.name().ends_with('=');
-    let comparison = match (operator.name(), constant) {
+    // With the constant on the left the direction is reversed: `5 < k` means `k > 5`.
+    let comparison = match (operator.name(), constant_side) {
         ("=", _) => Comparison::Equal,
         (">" | ">=", 1) | ("<" | "<=", 0) => Comparison::Above { inclusive },
         ("<" | "<=", 1) | (">" | ">=", 0) => Comparison::Below { inclusive },
         _ => return Ok(None),
     };
+
     if table.columns[column].column_type.is_opaque() {
         return Err(CompileError::Unknown);
     }
-    let from = operator.takes[constant].pg_type;
+
+    let from = operator.takes[constant_side].pg_type;
     let to = table.columns[column].column_type.pg_type;
     let cast = match (from, to) {
         _ if from == to => None,
@@ -348,16 +373,20 @@ fn column_comparison(
         }
         _ => return Ok(None),
     };
-    Ok(Some((at, KeyValue { scalar: operands[constant].clone(), column_type: to, comparison, cast })))
+    Ok(Some((at, KeyValue { scalar: operands[constant_side].clone(), column_type: to, comparison, cast })))
 }
 
+/// Turns the conditions on the key columns into point lookups or a range scan. Fails with `CompileError::Unknown` if
+/// the access cannot express all of them.
 fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
     let width = bounds.len();
-    let equal = bounds.iter().take_while(|column| column.equal.is_some()).count();
-    if equal == width {
+    let prefix_len = bounds.iter().take_while(|column| column.equal.is_some()).count();
+    if prefix_len == width {
         if bounds.iter().any(|column| column.low.is_some() || column.high.is_some()) {
             return Err(CompileError::Unknown);
         }
+
+        // The points are all combinations of the columns' values.
         let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
         for column in bounds {
             let values = column.equal.unwrap_or_default();
@@ -377,15 +406,17 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
         }
         return Ok(Access::Points(points.into()));
     }
+
     let mut bounds = bounds.into_iter();
-    let mut prefix = Vec::with_capacity(equal);
-    for column in bounds.by_ref().take(equal) {
+    let mut prefix = Vec::with_capacity(prefix_len);
+    for column in bounds.by_ref().take(prefix_len) {
         let mut values = column.equal.unwrap_or_default();
         if values.len() != 1 || column.low.is_some() || column.high.is_some() {
             return Err(CompileError::Unknown);
         }
         prefix.append(&mut values);
     }
+
     let next = bounds.next().unwrap_or_default();
     // A condition on a later key column, such as `b` in `a > 1 AND b = 2`, cannot be part of the range, and it was not
     // added to the row filter. So leave such a statement to the planner.

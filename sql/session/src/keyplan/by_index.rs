@@ -32,9 +32,9 @@ const PAGE_GROWTH: usize = 8;
 
 /// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
 /// value is NULL or out of the column's range.
-fn equality_values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
-    let mut values = Vec::with_capacity(of.len() + 1);
-    for value in of {
+fn equality_values(key_values: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
+    let mut values = Vec::with_capacity(key_values.len() + 1);
+    for value in key_values {
         let FittedValue::Value(datum) = value.eval(env)? else { return Ok(None) };
         values.push(datum);
     }
@@ -63,18 +63,20 @@ pub(super) fn key_range(
     let Some(values) = equality_values(prefix, env)? else { return Ok(None) };
     let start = form.key_of(&values)?;
     let Some((_, column)) = form.columns().get(values.len()) else {
+        // The prefix covers all columns, so none is left to bound.
         return Ok(Some(KeyRange::new(start.clone(), prefix_end(&start))));
     };
-    let side = |bound: Option<&Bound>| {
+
+    let eval_bound = |bound: Option<&Bound>| {
         bound.map(|bound| bound.value.eval(env).map(|value| (value, bound.inclusive))).transpose()
     };
-    Ok(range(&start, &side(low)?, &side(high)?, *column))
+    Ok(range(&start, &eval_bound(low)?, &eval_bound(high)?, *column))
 }
 
 /// Evaluates a point lookup or range scan with the statement's parameters, and returns the index keys to read.
 pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans> {
     Ok(match access {
-        Access::Points(of) => Spans::Points(index_point_keys(of, form, env)?),
+        Access::Points(points) => Spans::Points(index_point_keys(points, form, env)?),
         Access::Range { prefix, low, high } => {
             Spans::Ranges(key_range(prefix, low.as_ref(), high.as_ref(), form, env)?.into_iter().collect())
         }
@@ -82,15 +84,16 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
 }
 
 /// Looks up these values in a unique index, and returns the keys of the rows found.
-pub async fn rows_at(of: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
-    let keys = index_point_keys(of, index.form(), env)?;
-    let found = match keys.as_slice() {
+pub async fn rows_at(points: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
+    let keys = index_point_keys(points, index.form(), env)?;
+    let values = match keys.as_slice() {
         [] => Vec::new(),
         [one] => vec![txn.get(one).await?],
         many => txn.get_many(many).await?,
     };
-    let there = keys.iter().zip(found).filter_map(|(key, value)| Some((key, value?)));
-    there.map(|(key, value)| index.row_key(key, &value)).collect()
+
+    let entries = keys.iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
+    entries.map(|(key, value)| index.row_key(key, &value)).collect()
 }
 
 /// A read through a secondary index, in progress.
@@ -117,15 +120,17 @@ enum EntrySource {
 
 impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
-    pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
+    pub fn new(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = read_plan_and_index(plan)?;
+
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
-        let mut txn = work.reader.txn(read.target.table.storage_id).as_statement();
-        if !read.is_index_only && !work.reader.is_unpublished(read.target.table.storage_id) {
+        let mut txn = state.reader.txn(read.target.table.storage_id).as_statement();
+        if !read.is_index_only && !state.reader.is_unpublished(read.target.table.storage_id) {
             txn.expect_reads(&Arc::from([index.form().range(), read.target.table.rows()]));
         }
+
         let remaining_limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
+        let entries = match spans(&read.selection.access, index.form(), &state.env(&[]))? {
             _ if limit == Some(0) => EntrySource::End,
             Spans::Points(points) => EntrySource::Points(points),
             Spans::Ranges(ranges) => match ranges.into_iter().next() {
@@ -135,15 +140,16 @@ impl IndexRead {
                 None => EntrySource::End,
             },
         };
+
         Ok(IndexRead {
             plan: Arc::clone(plan),
             txn,
             entries,
             row_keys: VecDeque::new(),
             remaining_limit,
-            params: work.params.to_vec(),
-            now_us: work.now_us,
-            settings: work.settings.clone(),
+            params: state.params.to_vec(),
+            now_us: state.now_us,
+            settings: state.settings.clone(),
         })
     }
 
@@ -155,17 +161,19 @@ impl IndexRead {
         if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_keys().await?) {
             return Ok(None);
         }
+
         let count = batch_rows(self.remaining_limit);
         let keys: Vec<Bytes> = self.row_keys.drain(..count.min(self.row_keys.len())).collect();
-        let found = match keys.as_slice() {
+        let stored_rows = match keys.as_slice() {
             keys if let Some(values) = self.txn.get_cached(keys) => values,
             [one] => vec![self.txn.get(one).await?],
             many => self.txn.get_many(many).await?,
         };
+
         let (read, _) = read_plan_and_index(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         let mut rows = Rows::default();
-        for (key, value) in keys.iter().zip(found) {
+        for (key, value) in keys.iter().zip(stored_rows) {
             if self.remaining_limit.is_some_and(|left| rows.count == left) {
                 break;
             }
@@ -177,6 +185,7 @@ impl IndexRead {
                 None => return Err(SqlError::new(SqlState::DATA_CORRUPTED, "an index has an entry without a row")),
             }
         }
+
         self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
         Ok(Some(rows))
     }
@@ -184,6 +193,7 @@ impl IndexRead {
     /// Computes the next batch of rows of an index-only scan; `None` at the end.
     async fn next_from_entries(&mut self) -> SqlResult<Option<Rows>> {
         let Some(entries) = self.next_page().await? else { return Ok(None) };
+
         let (read, index) = read_plan_and_index(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         let mut rows = Rows::default();
@@ -198,6 +208,7 @@ impl IndexRead {
                 break;
             }
         }
+
         self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
         Ok(Some(rows))
     }
@@ -206,6 +217,7 @@ impl IndexRead {
     async fn next_page(&mut self) -> SqlResult<Option<PackedRows>> {
         let EntrySource::Range(range, options) = &self.entries else { return Ok(None) };
         let page = self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
+
         let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_GROWTH), ..*options };
         self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
         Ok(Some(page.rows))
@@ -225,6 +237,7 @@ impl IndexRead {
                         [one] => vec![self.txn.get(one).await?],
                         many => self.txn.get_many(many).await?,
                     };
+
                     for (key, value) in points.iter().zip(found) {
                         if let Some(value) = value {
                             self.row_keys.push_back(index.row_key(key, &value)?);

@@ -44,7 +44,10 @@ impl Printer {
         self.text.push(quote);
         for part in text.split_inclusive(quote) {
             self.text.push_str(part);
-            self.text.extend(part.ends_with(quote).then_some(quote));
+            // A quote inside the text is escaped by doubling it.
+            if part.ends_with(quote) {
+                self.text.push(quote);
+            }
         }
         self.text.push(quote);
         self
@@ -57,24 +60,36 @@ impl Printer {
 
     /// Prints `items` with `separator` between them.
     fn list<T>(&mut self, items: &[T], separator: &str, print: impl Fn(&mut Self, &T) -> Option<()>) -> Option<()> {
-        items.iter().enumerate().try_for_each(|(at, item)| print(self.put(if at == 0 { "" } else { separator }), item))
+        for (position, item) in items.iter().enumerate() {
+            if position > 0 {
+                self.put(separator);
+            }
+            print(self, item)?;
+        }
+        Some(())
     }
 
     /// Prints `keyword` and `part`, if there is such a part.
     fn clause<T>(&mut self, keyword: &str, part: Option<T>, print: fn(&mut Self, T) -> Option<()>) -> Option<()> {
-        part.map_or(Some(()), |part| print(self.put(keyword), part))
+        let Some(part) = part else { return Some(()) };
+        print(self.put(keyword), part)
     }
 
     /// Prints a name of at most `max_parts` parts.
     fn qualified_name(&mut self, name: &ObjectName, max_parts: usize) -> Option<()> {
-        let parts = Some(&name.0).filter(|parts| parts.len() <= max_parts)?;
-        self.list(parts, ".", |printer, part| printer.name(part.as_ident()?))
+        if name.0.len() > max_parts {
+            return None;
+        }
+        self.list(&name.0, ".", |printer, part| printer.name(part.as_ident()?))
     }
 
     fn statement(&mut self, statement: &Statement) -> Option<()> {
         let (selection, returning) = match statement {
             Statement::Query(query) => return self.query(query),
-            Statement::Insert(insert) => self.insert(insert).map(|()| (&None, &insert.returning))?,
+            Statement::Insert(insert) => {
+                self.insert(insert)?;
+                (&None, &insert.returning)
+            }
             Statement::Update(update) => {
                 self.put("UPDATE ").table(&update.table)?;
                 self.put(" SET ").list(&update.assignments, ", ", |printer, assignment| {
@@ -91,6 +106,7 @@ impl Printer {
             }
             _ => return None,
         };
+
         self.clause(" WHERE ", selection.as_ref(), Self::expr)?;
         self.clause(" RETURNING ", returning.as_deref(), Self::items)
     }
@@ -103,6 +119,7 @@ impl Printer {
             self.put(" (").list(&insert.columns, ", ", |printer, column| printer.qualified_name(column, 1))?;
             self.put(")");
         }
+
         let Some(source) = &insert.source else {
             self.put(" DEFAULT VALUES");
             return Some(());
@@ -119,6 +136,7 @@ impl Printer {
         self.put("SELECT ").items(&select.projection)?;
         self.put(" FROM ").table(select.from.first()?)?;
         self.clause(" WHERE ", select.selection.as_ref(), Self::expr)?;
+
         if let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|order| &order.kind) {
             self.put(" ORDER BY ").list(keys, ", ", Self::sort_key)?;
         }
@@ -160,7 +178,11 @@ impl Printer {
             Some(OrderBySort::Desc) => " DESC",
             _ => "",
         });
-        self.put(key.options.nulls_first.map_or("", |is_first| if is_first { " NULLS FIRST" } else { " NULLS LAST" }));
+        self.put(match key.options.nulls_first {
+            Some(true) => " NULLS FIRST",
+            Some(false) => " NULLS LAST",
+            None => "",
+        });
         Some(())
     }
 
@@ -173,7 +195,11 @@ impl Printer {
             RowLockMode::Update => "UPDATE",
             _ => return None,
         });
-        self.put(if clause.of.is_empty() { "" } else { " OF " }).list(&clause.of, ", ", Self::name)?;
+
+        if !clause.of.is_empty() {
+            self.put(" OF ").list(&clause.of, ", ", Self::name)?;
+        }
+
         self.put(match clause.on_locked {
             OnLocked::Refuse => " NOWAIT",
             OnLocked::Skip => " SKIP LOCKED",
@@ -268,6 +294,7 @@ impl Printer {
             self.put(&function.name.to_string());
             return Some(());
         };
+
         self.qualified_name(&function.name, 1)?;
         self.put("(").list(&list.args, ", ", |printer, argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => printer.expr(expr),
@@ -281,9 +308,13 @@ impl Printer {
         let name = data_type.to_string();
         if !self.checked_types.contains(data_type) {
             let key_plan_type = type_names::column_type(data_type).ok()?;
-            type_names::of_postgresql(&name).ok().filter(|named| *named == key_plan_type)?;
+            let postgresql_type = type_names::of_postgresql(&name).ok()?;
+            if postgresql_type != key_plan_type {
+                return None;
+            }
             self.checked_types.push(data_type.clone());
         }
+
         self.put(&name);
         Some(())
     }

@@ -72,10 +72,11 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
     else {
         return Err(CompileError::Unknown);
     };
-    let renamed = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
-    if !with_hints.is_empty() || !partitions.is_empty() || renamed {
+    let renames_columns = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
+    if !with_hints.is_empty() || !partitions.is_empty() || renames_columns {
         return Err(CompileError::Unknown);
     }
+
     let table = resolve_table(name, catalog)?;
     // A table with partitions or children needs the executor.
     if table.family.has_others_rows() {
@@ -98,12 +99,15 @@ pub(super) fn single_table_select<'q>(
     catalog: &CatalogSnapshot,
 ) -> Result<(&'q Select, Table, Option<String>)> {
     let SetExpr::Select(select) = &*query.body else { return Err(CompileError::Unknown) };
-    let bare =
+    let has_no_extra_clauses =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    let ([from], true) = (select.from.as_slice(), bare && is_plain_select(select)) else {
+    if !has_no_extra_clauses || !is_plain_select(select) {
         return Err(CompileError::Unknown);
-    };
-    plain_table(from, catalog).map(|(table, alias)| (&**select, table, alias))
+    }
+
+    let [from] = select.from.as_slice() else { return Err(CompileError::Unknown) };
+    let (table, alias) = plain_table(from, catalog)?;
+    Ok((&**select, table, alias))
 }
 
 fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
@@ -112,12 +116,14 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
         return Err(CompileError::Unknown);
     }
     let lock = locking_clause(query, alias.as_deref().unwrap_or(&table.name))?;
+
     let mut compiler = Compiler::over(&table, alias, params);
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
     let selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
     let limit = compile_limit(&mut compiler, query)?;
     let order = scan_order(&mut compiler, query, select, &table, &selection)?;
-    let short = match &selection.access {
+
+    let is_narrow = match &selection.access {
         Access::Points(points) if lock.is_some() => {
             can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
         }
@@ -128,15 +134,21 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
         }
     };
     // Leave wide range scans to the executor, which scans in parallel and pushes filters down to the stores.
-    if !short || (limit.is_some() && selection.filter.is_some() && selection.index.is_none()) {
+    let filters_until_limit = limit.is_some() && selection.filter.is_some() && selection.index.is_none();
+    if !is_narrow || filters_until_limit {
         return Err(CompileError::Unknown);
     }
+
     if has_rival_index(&table, &selection) {
         return Err(CompileError::Unknown);
     }
+
     let mut needed_columns = vec![false; table.columns.len()];
     projection.mark_columns(&mut needed_columns);
-    selection.filter.iter().for_each(|filter| mark(filter, &mut needed_columns));
+    if let Some(filter) = &selection.filter {
+        mark(filter, &mut needed_columns);
+    }
+
     let target = Target::new(table.clone());
     let is_range = matches!(selection.access, Access::Range { .. });
     let is_index_only =
@@ -145,6 +157,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     if selection.replaces_key_range && is_range && !is_index_only && limit.is_none() {
         return Err(CompileError::Unknown);
     }
+
     let params = compiler.params.finish()?;
     let reverse = order == ScanOrder::Descending;
     let plan = ReadPlan { target, selection, projection, needed_columns, is_index_only, reverse, limit, lock };
@@ -157,26 +170,38 @@ fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
         return false;
     };
+
     let mut is_tested = vec![false; table.columns.len()];
     mark(filter, &mut is_tested);
+
+    // The columns that bound this scan are no reason to choose another index.
     let bounded = prefix.len() + usize::from(low.is_some() || high.is_some());
-    ordering_columns(table, selection).iter().take(bounded).for_each(|column| is_tested[column.at] = false);
+    for column in ordering_columns(table, selection).iter().take(bounded) {
+        is_tested[column.at] = false;
+    }
+
     let mut indexed = table.public_indexes().flat_map(|index| index.positions()).chain(table.key.iter().copied());
     indexed.any(|at| is_tested[at]) || (!table.expression_indexes.is_empty() && is_tested.contains(&true))
 }
 
 /// Returns the query's locking clause, which must apply to its only table `name`.
 fn locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
-    let [clause] = query.locks.as_slice() else {
-        return if query.locks.is_empty() { Ok(None) } else { Err(CompileError::Unknown) };
+    let clause = match query.locks.as_slice() {
+        [] => return Ok(None),
+        [clause] => clause,
+        _ => return Err(CompileError::Unknown),
     };
+
     let clause = row_lock::decoded(clause).ok_or(CompileError::Unknown)?;
     if clause.of.iter().all(|of| folded(of) == name) { Ok(Some(clause)) } else { Err(CompileError::Unknown) }
 }
 
 fn is_plain_select(select: &Select) -> bool {
-    let no_groups = matches!(&select.group_by, GroupByExpr::Expressions(groups, modifiers) if groups.is_empty() && modifiers.is_empty());
-    no_groups
+    let has_no_groups = matches!(
+    &select.group_by,
+    GroupByExpr::Expressions(groups, modifiers) if groups.is_empty() && modifiers.is_empty()
+    );
+    has_no_groups
         && select.top.is_none()
         && select.into.is_none()
         && select.lateral_views.is_empty()
@@ -200,6 +225,7 @@ fn compile_limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Sc
     if !limit_by.is_empty() {
         return Err(CompileError::Unknown);
     }
+
     let scalar = compiler.assigned(limit, PgType::Int8.plain(), "limit").map_err(|_| CompileError::Unknown)?;
     if scalar.is_constant() { Ok(Some(scalar)) } else { Err(CompileError::Unknown) }
 }
@@ -225,22 +251,28 @@ fn scan_order(
     if order_by.interpolate.is_some() {
         return Err(CompileError::Unknown);
     }
+
     let key = ordering_columns(table, selection);
-    let fixed = match &selection.access {
+    let prefix_len = match &selection.access {
         Access::Points(points) if points.len() == 1 => key.len(),
         Access::Points(_) => return Err(CompileError::Unknown),
         Access::Range { prefix, .. } => prefix.len(),
     };
-    let mut rest = key[fixed..].iter();
+
+    let mut rest = key[prefix_len..].iter();
     let mut order = ScanOrder::Any;
     for expression in expressions {
         let column = sorted_column(compiler, select, &expression.expr)?;
         if expression.with_fill.is_some() {
             return Err(CompileError::Unknown);
         }
-        if key[..fixed].iter().any(|fixed_column| fixed_column.at == column) {
+
+        // A column that an equality fixes has the same value in all rows, so it does not affect their order.
+        if key[..prefix_len].iter().any(|fixed_column| fixed_column.at == column) {
             continue;
         }
+
+        // Every other item must be the key's next column, and all must need the same direction.
         let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(CompileError::Unknown) };
         let direction = column_scan_order(&expression.options, next, table).ok_or(CompileError::Unknown)?;
         if order != ScanOrder::Any && order != direction {
@@ -255,13 +287,17 @@ fn scan_order(
 /// anything else, including an alias from the select list.
 pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
     let is_alias = |name| {
-        let has_it = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
-        select.projection.iter().any(has_it)
+        let defines_alias = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
+        select.projection.iter().any(defines_alias)
     };
     let is_column =
         matches!(expr, Expr::CompoundIdentifier(_)) || matches!(expr, Expr::Identifier(name) if !is_alias(name));
-    match is_column.then(|| compiler.expr(expr)).transpose()?.map(|typed| typed.scalar) {
-        Some(Scalar::Column(column)) => Ok(column),
+    if !is_column {
+        return Err(CompileError::Unknown);
+    }
+
+    match compiler.expr(expr)?.scalar {
+        Scalar::Column(column) => Ok(column),
         _ => Err(CompileError::Unknown),
     }
 }
@@ -280,17 +316,25 @@ fn column_scan_order(requested: &OrderByOptions, column: &IndexColumn, table: &T
     if table.columns[column.at].column_type.is_opaque() {
         return None;
     }
+
     let descending = match requested.sort {
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
         Some(OrderBySort::Using(_)) => return None,
     };
     let nulls_first = requested.nulls_first.unwrap_or(descending);
-    let nulls = table.columns[column.at].nullable;
-    if descending == column.descending && (!nulls || nulls_first == column.nulls_first) {
-        return Some(ScanOrder::Ascending);
+    let nullable = table.columns[column.at].nullable;
+
+    // A backward scan reverses both the order of the values and the place of the NULLs.
+    let fits_forward = descending == column.descending && (!nullable || nulls_first == column.nulls_first);
+    let fits_backward = descending != column.descending && (!nullable || nulls_first != column.nulls_first);
+    if fits_forward {
+        Some(ScanOrder::Ascending)
+    } else if fits_backward {
+        Some(ScanOrder::Descending)
+    } else {
+        None
     }
-    (descending != column.descending && (!nulls || nulls_first != column.nulls_first)).then_some(ScanOrder::Descending)
 }
 
 /// Returns the positions of the columns that an INSERT lists, or of all visible columns if it has no column list.
@@ -303,6 +347,7 @@ pub fn insert_columns(table: &Table, columns: &[ObjectName]) -> SqlResult<Vec<us
         let name = relation_name(name)?.name;
         let at = table.position(&name).filter(|at| !table.columns[*at].hidden);
         let at = at.ok_or_else(|| SqlError::undefined_column(&name, &table.name))?;
+
         if positions.contains(&at) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
@@ -321,7 +366,8 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
     };
     let name = relation_name(name)?;
     let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
-    table.check_collator_versions().map(|()| Table::clone(table))
+    table.check_collator_versions()?;
+    Ok(Table::clone(table))
 }
 
 /// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
@@ -340,15 +386,17 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
     if table.family.partitioned_by.is_some() || table.has_opaque_unique_keys() {
         return Err(CompileError::Unknown);
     }
+
     let columns = insert_columns(&table, &insert.columns)?;
     let mut compiler = Compiler::drawing(catalog, params);
     let rows = match &insert.source {
+        // DEFAULT VALUES.
         None => vec![insert_row(&mut compiler, &table, &[], &[], true)?],
         Some(query) => {
             identity::check_source(query, &table, &columns)?;
-            let bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
+
             let SetExpr::Values(values) = &*query.body else { return Err(CompileError::Unknown) };
-            if !bare {
+            if query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some() {
                 return Err(CompileError::Unknown);
             }
             if values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()) {
@@ -359,17 +407,20 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
             if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
                 return Err(CompileError::Unknown);
             }
-            let is_single = values.rows.len() == 1;
-            let rows = values.rows.iter().map(|row| insert_row(&mut compiler, &table, &columns, row, is_single));
+
+            let is_only_row = values.rows.len() == 1;
+            let rows = values.rows.iter().map(|row| insert_row(&mut compiler, &table, &columns, row, is_only_row));
             rows.collect::<Result<Vec<_>>>()?
         }
     };
+
     let (rows, mut draws): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-    let params = compiler.params;
-    let (returning, params) = returning(&table, alias(insert), insert.returning.as_deref(), params)?;
     if draws.iter().all(Vec::is_empty) {
         draws.clear();
     }
+
+    let (returning, params) = returning(&table, alias(insert), insert.returning.as_deref(), compiler.params)?;
+
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
     Ok(CompiledPlan { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
@@ -397,14 +448,17 @@ fn insert_row(
     table: &Table,
     columns: &[usize],
     row: &[Expr],
-    is_single: bool,
+    is_only_row: bool,
 ) -> Result<(Vec<Scalar>, Vec<Sequence>)> {
     if row.len() > columns.len() {
         return Err(SqlError::syntax("INSERT has more expressions than target columns").into());
     }
+
     // Columns without a value get their defaults. The caller has already refused a column list longer than the row.
     let mut cells = Vec::from_iter(columns.iter().copied().zip(row.iter().map(Some)));
     cells.extend((0..table.columns.len()).filter(|at| !columns[..row.len()].contains(at)).map(|at| (at, None)));
+
+    // The loop runs a second time only to renumber the `nextval` calls of a row whose cells were out of order.
     let mut values = vec![Scalar::Literal(Datum::Null); cells.len()];
     loop {
         for &(at, expr) in &cells {
@@ -413,8 +467,9 @@ fn insert_row(
                 None => compile_default(compiler, table, at)?,
             };
         }
+
         let draws = compiler.take_draws();
-        if !is_single || draws.len() < 2 || cells.is_sorted_by_key(|cell| cell.0) {
+        if !is_only_row || draws.len() < 2 || cells.is_sorted_by_key(|cell| cell.0) {
             return Ok((values, draws));
         }
         // A single row is analysed in the order of its list, but evaluated in the order of the table's columns.
@@ -447,6 +502,7 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
             Some(ref composite) => return Err(SqlError::undefined_column(composite, &table.name)),
         };
         let at = at.ok_or_else(|| SqlError::undefined_column(&name.name, &table.name))?;
+
         if targets.iter().any(|(other, _)| *other == at) {
             return Err(SqlError::syntax(format!("multiple assignments to same column \"{}\"", name.name)));
         }
@@ -459,17 +515,18 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
     if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
         return Err(CompileError::Unknown);
     }
+
     let (table, alias) = plain_table(&update.table, catalog)?;
     let mut compiler = Compiler::over(&table, alias, params);
     let mut assignments = Vec::with_capacity(update.assignments.len());
     for (at, expr) in assignment_targets(update, &table)? {
         let column = &table.columns[at];
         identity::check_assigned(&table, at, expr)?;
-        if (is_default(expr) && column.sequence.is_some())
-            || (column.collator.is_some() && table.has_opaque_unique_keys())
-        {
+        let draws_from_sequence = is_default(expr) && column.sequence.is_some();
+        if draws_from_sequence || (column.collator.is_some() && table.has_opaque_unique_keys()) {
             return Err(CompileError::Unknown);
         }
+
         let scalar = if is_default(expr) {
             default_scalar(&table, at)?
         } else {
@@ -477,6 +534,7 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
         };
         assignments.push((at, scalar));
     }
+
     compile_modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
 }
 
@@ -486,6 +544,7 @@ fn compile_delete(delete: &Delete, catalog: &CatalogSnapshot, params: StatementI
     if delete.using.is_some() || delete.limit.is_some() || !delete.tables.is_empty() || !delete.order_by.is_empty() {
         return Err(CompileError::Unknown);
     }
+
     let (table, alias) = plain_table(from, catalog)?;
     let compiler = Compiler::over(&table, alias, params);
     compile_modify(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
@@ -502,6 +561,7 @@ fn compile_modify(
     if !can_lock(&selection) {
         return Err(CompileError::Unknown);
     }
+
     let returning = match items {
         Some(items) => Some(Projection::compile(&mut compiler, table, items)?),
         None => None,

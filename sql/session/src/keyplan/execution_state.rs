@@ -52,6 +52,7 @@ impl ExecutionState<'_> {
     pub fn locking(&self, storage_id: u32) -> Option<&RowLocking> {
         self.locking.as_ref().filter(|_| !self.reader.is_unpublished(storage_id))
     }
+
     /// Returns the options for writing a table's rows.
     pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
         let conflict_check = match self.locking(storage_id) {
@@ -62,6 +63,7 @@ impl ExecutionState<'_> {
         };
         WriteOptions { conflict_check, settings: self.settings, plant: self.plant }
     }
+
     /// Returns how the foreign keys of these new rows save lock requests.
     pub async fn insert_locks(&self, target: &Target, rows: &[Vec<Datum>]) -> InsertLocks {
         match (&self.links, self.locking(target.table.storage_id)) {
@@ -80,11 +82,15 @@ impl ExecutionState<'_> {
         change: impl Fn(usize) -> RowChange<'r>,
     ) -> SqlResult<()> {
         let Some(state) = &self.links else { return Ok(()) };
-        let integrity = ConstraintEnforcer { reader: &self.reader, state };
+        let enforcer = ConstraintEnforcer { reader: &self.reader, state };
         let mut queue = Box::new(EventQueue::new(&state.spill));
-        (0..count).try_for_each(|at| integrity.queue_row(&mut queue, table, change(at)))?;
-        Box::pin(integrity.enforce(&mut queue, self.settings)).await
+        for position in 0..count {
+            enforcer.queue_row(&mut queue, table, change(position))?;
+        }
+
+        Box::pin(enforcer.enforce(&mut queue, self.settings)).await
     }
+
     /// Returns the environment for evaluating expressions over a row.
     pub fn env<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
         Env { row, params: self.params, now_us: self.now_us, settings: self.settings }

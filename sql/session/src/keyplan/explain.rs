@@ -39,9 +39,13 @@ pub async fn node(
     };
     let title = format!("Key plan: {operation} {preposition} {}", table.shown_name());
     let mut node = ExplainNode::new("Key Plan").titled(title, "Operation", operation);
+
     let index = plan.index().map(|index| &index.descriptor.name);
-    node.identity.extend(index.or(table.primary_key.as_ref()).map(|name| ("Index Name", name.as_str().into())));
+    if let Some(name) = index.or(table.primary_key.as_ref()) {
+        node.identity.push(("Index Name", name.as_str().into()));
+    }
     node.identity.push(("Relation Name", table.name.as_str().into()));
+
     let rows = if matches!(plan, KeyPlan::Read(read) if read.is_index_only) { " alone" } else { ", then its rows" };
     let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}{rows}")));
     let form = plan.index().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
@@ -84,12 +88,16 @@ pub async fn region_lines(
     noun: &str,
 ) -> SqlResult<Vec<String>> {
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(vec!["No keys".to_owned()]) };
-    let mut lines = Vec::new();
+
     let storage_id = split_prefix(&first.start).map(|(_, storage_id, ..)| storage_id);
-    if catalog.tables().any(|table| Some(table.storage_id) == storage_id && !is_readable(catalog, table, &first.start))
-    {
-        return Ok(lines);
+    let is_forbidden = catalog
+        .tables()
+        .any(|table| Some(table.storage_id) == storage_id && !is_readable(catalog, table, &first.start));
+    if is_forbidden {
+        return Ok(Vec::new());
     }
+
+    let mut lines = Vec::new();
     for route in client.regions(&KeyRange::new(first.start.clone(), last.end.clone())).await? {
         let count = ranges.iter().filter(|range| range.intersect(&route.part).is_some()).count();
         if count > 0 {
@@ -103,8 +111,10 @@ pub async fn region_lines(
 }
 
 fn abridge(mut lines: Vec<String>) -> Vec<String> {
-    let rest = lines.len().saturating_sub(SHOWN_LINES);
+    let omitted = lines.len().saturating_sub(SHOWN_LINES);
     lines.truncate(SHOWN_LINES);
-    lines.extend((rest > 0).then(|| format!("and {rest} more")));
+    if omitted > 0 {
+        lines.push(format!("and {omitted} more"));
+    }
     lines
 }

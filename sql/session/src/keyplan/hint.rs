@@ -20,28 +20,30 @@ use super::{
 pub(super) struct HintedLookup<'a> {
     target: &'a Target,
     selection: &'a Selection,
-    work: &'a ExecutionState<'a>,
+    state: &'a ExecutionState<'a>,
     txn: &'a Txn,
 }
 
 impl<'a> HintedLookup<'a> {
     /// Returns `None` unless the statement may read at any instant of its run, and searches for one key.
-    pub(super) fn new(target: &'a Target, selection: &'a Selection, work: &'a ExecutionState<'a>) -> Option<Self> {
-        let txn = work.reader.main();
-        let applies = work.may_read_newest
+    pub(super) fn new(target: &'a Target, selection: &'a Selection, state: &'a ExecutionState<'a>) -> Option<Self> {
+        let txn = state.reader.main();
+        let applies = state.may_read_newest
             && matches!(&selection.access, Access::Points(points) if points.len() == 1)
-            && !work.reader.is_unpublished(target.table.storage_id)
+            && !state.reader.is_unpublished(target.table.storage_id)
             && !txn.has_spilled()
             && !txn.is_speculating();
-        applies.then_some(HintedLookup { target, selection, work, txn })
+        applies.then_some(HintedLookup { target, selection, state, txn })
     }
 
     /// Returns the key and the values of the row that probably matches. Returns `None` if this node's replicas have no
     /// such row, or if the statement needs no other node anyway.
     async fn hint(&self) -> Option<(Bytes, Vec<Datum>)> {
-        let (Access::Points(points), env) = (&self.selection.access, self.work.env(&[])) else { return None };
+        let env = self.state.env(&[]);
+        let Access::Points(points) = &self.selection.access else { return None };
         let client = self.txn.client();
         let saves_requests = |key: &Bytes| client.pd().is_remote() || client.is_remote(key);
+
         let key = match self.selection.index.map(|place| &self.target.indexes[place]) {
             None => point_keys(points, &self.target.codec, &env).ok()?.pop().filter(saves_requests)?,
             Some(index) => {
@@ -53,6 +55,7 @@ impl<'a> HintedLookup<'a> {
                 index.row_key(&entry, &self.txn.get_hint(&entry).await?).ok()?
             }
         };
+
         let row = self.decode_if_match(&key, &self.txn.get_hint(&key).await?)?;
         Some((key, row))
     }
@@ -70,22 +73,27 @@ impl<'a> HintedLookup<'a> {
         mode_of: impl Fn(&Bytes, &[Datum]) -> Option<RowLockMode>,
     ) -> SqlResult<Option<(Bytes, Vec<Datum>)>> {
         let Some((key, hint)) = self.hint().await else { return Ok(None) };
-        let (Some(locking), Some(mode)) = (&self.work.locking, mode_of(&key, &hint)) else { return Ok(None) };
+        let mode = mode_of(&key, &hint);
+        let (Some(locking), Some(mode)) = (&self.state.locking, mode) else { return Ok(None) };
+
+        // Skip a busy row rather than wait for it: the hint may be stale, and the row not wanted at all.
         let place = self.txn.lock_place();
         let request = locking.request(mode, OnLocked::Skip);
-        let row = self.txn.lock_rows(std::slice::from_ref(&key), &request).await?.pop();
-        let value = row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
-        let row =
-            value.and_then(|value| self.decode_if_match(&key, &value)).filter(|row| mode_of(&key, row) == Some(mode));
-        if row.is_none() {
+        let locked_row = self.txn.lock_rows(std::slice::from_ref(&key), &request).await?.pop();
+
+        // The hint has decided nothing yet: the locked version itself must match, and need the same mode.
+        let value = locked_row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
+        let row = value.and_then(|value| self.decode_if_match(&key, &value));
+        let Some(row) = row.filter(|row| mode_of(&key, row) == Some(mode)) else {
             self.txn.restore_locks(place).await;
-        }
-        Ok(row.map(|row| (key, row)))
+            return Ok(None);
+        };
+        Ok(Some((key, row)))
     }
 
     /// Decodes a row that passes the WHERE clause. An error is left for the run at a snapshot to raise.
     fn decode_if_match(&self, key: &Bytes, value: &Bytes) -> Option<Vec<Datum>> {
         let row = self.target.codec.decode(key, value).ok()?;
-        passes_filter(self.selection, &self.work.env(&row)).ok()?.then_some(row)
+        passes_filter(self.selection, &self.state.env(&row)).ok()?.then_some(row)
     }
 }

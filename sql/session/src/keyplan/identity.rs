@@ -10,26 +10,25 @@ use super::canonical::is_default;
 
 /// Fails with 428C9 for an INSERT whose source has values for a column that is GENERATED ALWAYS.
 pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -> SqlResult<()> {
-    let always = |at: &usize| table.columns[*at].identity == Some(Identity::Always);
-    if !targets.iter().any(always) {
+    let is_generated_always = |at: &usize| table.columns[*at].identity == Some(Identity::Always);
+    if !targets.iter().any(is_generated_always) {
         return Ok(());
     }
+
     // A row may have fewer values than there are target columns. The rest get their defaults.
-    let says = |place: usize| match &*query.body {
+    let has_value = |place: usize| match &*query.body {
         SetExpr::Values(values) => values.rows.iter().any(|row| row.get(place).is_some_and(|value| !is_default(value))),
         SetExpr::Select(select) => place < select.projection.len(),
         _ => true,
     };
-    match targets.iter().enumerate().find(|(place, at)| always(at) && says(*place)) {
-        None => Ok(()),
-        Some((_, at)) => {
-            let name = &table.columns[*at].name;
-            let message = format!("cannot insert a non-DEFAULT value into column \"{name}\"");
-            Err(SqlError::new(SqlState::GENERATED_ALWAYS, message)
-                .with_detail(format!("Column \"{name}\" is an identity column defined as GENERATED ALWAYS."))
-                .with_hint("Use OVERRIDING SYSTEM VALUE to override."))
-        }
-    }
+    let offending = targets.iter().enumerate().find(|(place, at)| is_generated_always(at) && has_value(*place));
+    let Some((_, at)) = offending else { return Ok(()) };
+
+    let name = &table.columns[*at].name;
+    let message = format!("cannot insert a non-DEFAULT value into column \"{name}\"");
+    Err(SqlError::new(SqlState::GENERATED_ALWAYS, message)
+        .with_detail(format!("Column \"{name}\" is an identity column defined as GENERATED ALWAYS."))
+        .with_hint("Use OVERRIDING SYSTEM VALUE to override."))
 }
 
 /// Fails with 428C9 for an UPDATE that assigns a value to a column that is GENERATED ALWAYS.
@@ -38,6 +37,7 @@ pub fn check_assigned(table: &TableDescriptor, at: usize, value: &Expr) -> SqlRe
     if column.identity != Some(Identity::Always) || is_default(value) {
         return Ok(());
     }
+
     let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
     Err(SqlError::new(SqlState::GENERATED_ALWAYS, message)
         .with_detail(format!("Column \"{}\" is an identity column defined as GENERATED ALWAYS.", column.name)))

@@ -56,6 +56,7 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => &plan.target,
         }
     }
+
     /// Returns the secondary index that the plan uses, if any.
     pub fn index(&self) -> Option<&IndexCodec> {
         let selection = match self {
@@ -65,10 +66,12 @@ impl KeyPlan {
         };
         self.target().indexes.get(selection.index?)
     }
+
     /// Returns the oid of the index that the plan reads: a secondary index, or else the primary key.
     pub fn scanned(&self) -> u32 {
         self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| oids::of(index.descriptor.id))
     }
+
     /// Returns the select list or the RETURNING list, if there is one.
     pub fn projection(&self) -> Option<&Projection> {
         match self {
@@ -77,14 +80,17 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => plan.returning.as_ref(),
         }
     }
+
     /// Returns whether the plan reads rows in order to change or lock them.
     pub fn reads_for_write(&self) -> bool {
         matches!(self, KeyPlan::Modify(_)) || self.locks()
     }
+
     /// Returns whether the plan is a SELECT with a locking clause such as FOR UPDATE.
     pub fn locks(&self) -> bool {
         matches!(self, KeyPlan::Read(ReadPlan { lock: Some(_), .. }))
     }
+
     /// Returns whether the plan is an INSERT, or a write that finds its rows by primary key alone.
     pub fn writes_without_snapshot(&self) -> bool {
         match self {
@@ -93,9 +99,11 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => plan.selection.index.is_none() && plan.selection.filter.is_none(),
         }
     }
+
     /// Returns whether the plan is a SELECT without locks, of one value of a unique index.
     pub fn reads_one_by_index(&self) -> bool {
-        matches!(self, KeyPlan::Read(ReadPlan { lock: None, selection: Selection { index: Some(_), access: Access::Points(points), .. }, .. }) if points.len() == 1)
+        let KeyPlan::Read(ReadPlan { lock: None, selection, .. }) = self else { return false };
+        selection.index.is_some() && matches!(&selection.access, Access::Points(points) if points.len() == 1)
     }
 
     /// Returns the plan's hash if it should speculate on this run, because one request cannot do all its work.
@@ -110,6 +118,7 @@ impl KeyPlan {
         let table = &self.target().table;
         let reads_many =
             |selection: &Selection| !matches!(&selection.access, Access::Points(points) if points.len() <= 1);
+        // `shape` tells apart the kinds of statements on one table in the plan's hash.
         let (needs_rounds, shape) = match self {
             KeyPlan::Read(plan) => (reads_many(&plan.selection), usize::from(plan.limit.is_some())),
             KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),
@@ -120,9 +129,12 @@ impl KeyPlan {
                 (checks_keys || locks_keys || run::assigns_key(plan) || reads_many(&plan.selection), shape)
             }
         };
+
         let takes_locks = self.writes() || self.reads_for_write();
-        (needs_rounds && speculation::saves_round_trips(client, takes_locks, [table].into_iter()))
-            .then(|| speculation::admit(client, table, (shape, takes_locks, self.scanned())))?
+        if !needs_rounds || !speculation::saves_round_trips(client, takes_locks, [table].into_iter()) {
+            return None;
+        }
+        speculation::admit(client, table, (shape, takes_locks, self.scanned()))
     }
 
     /// Returns whether the plan is an INSERT, UPDATE or DELETE.

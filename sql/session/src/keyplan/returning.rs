@@ -76,7 +76,9 @@ impl Projection {
 
     /// Marks the columns of the table that are read.
     pub fn mark_columns(&self, needed_columns: &mut [bool]) {
-        self.scalars.iter().for_each(|scalar| mark(scalar, needed_columns));
+        for scalar in &self.scalars {
+            mark(scalar, needed_columns);
+        }
     }
 
     /// Returns the selected columns' positions in the table. Returns `None` unless the select list consists only of
@@ -84,8 +86,9 @@ impl Projection {
     pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
         let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
         let columns = self.scalars.iter().map(column);
-        (columns.clone().all(|at| at.is_some()) && columns.clone().is_sorted_by(|one, next| one < next))
-            .then(|| columns.flatten())
+        let are_plain = columns.clone().all(|at| at.is_some());
+        let are_in_table_order = are_plain && columns.clone().is_sorted_by(|one, next| one < next);
+        are_in_table_order.then(|| columns.flatten())
     }
 
     /// The same as [`Projection::eval`] for a row that is not needed afterwards. Plain columns are moved, not copied.
@@ -109,9 +112,14 @@ pub fn mark(scalar: &Scalar, needed_columns: &mut [bool]) {
     scalar.any(&mut |part| {
         match part {
             Scalar::Column(at) => needed_columns[*at] = true,
-            Scalar::General(expression) => expression.columns().for_each(|at| needed_columns[at] = true),
+            Scalar::General(expression) => {
+                for at in expression.columns() {
+                    needed_columns[at] = true;
+                }
+            }
             _ => {}
         }
+        // `any` stops at the first `true`, and all parts must be visited.
         false
     });
 }

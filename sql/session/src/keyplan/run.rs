@@ -60,6 +60,7 @@ pub(super) fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env
             let FittedValue::Value(datum) = value.eval(env)? else { continue 'points };
             values.push(datum);
         }
+
         let key = codec.key_of(&values)?;
         if !keys.contains(&key) {
             keys.push(key);
@@ -106,23 +107,27 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
             if insert.target.table.row_id().is_some() || !insert.draws.is_empty() {
                 return Ok(None);
             }
+
             let key_of = |row: &Vec<Scalar>| {
                 codec.key_of(&key.iter().map(|at| row[*at].eval(env)).collect::<SqlResult<Vec<Datum>>>()?)
             };
             return Ok(Some(Spans::Points(insert.rows.iter().map(key_of).collect::<SqlResult<_>>()?)));
         }
     };
+
     if let Some(index) = plan.index() {
         return by_index::spans(&selection.access, index.form(), env).map(Some);
     }
-    Ok(Some(match &selection.access {
+
+    let spans = match &selection.access {
         Access::Points(points) => Spans::Points(point_keys(points, codec, env)?),
-        Access::Range { prefix, low, high } => Spans::Ranges(
-            key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&plan.target().table), env)?
-                .into_iter()
-                .collect(),
-        ),
-    }))
+        Access::Range { prefix, low, high } => {
+            let form = KeyForm::primary(&plan.target().table);
+            let range = key_range(prefix, low.as_ref(), high.as_ref(), &form, env)?;
+            Spans::Ranges(range.into_iter().collect())
+        }
+    };
+    Ok(Some(spans))
 }
 
 /// Decodes stored rows, and appends the select list's values to `out` for each row that passes the WHERE filter.
@@ -135,6 +140,7 @@ pub fn project<'r>(
     let stored = stored.into_iter();
     let mut row = vec![Datum::Null; plan.needed_columns.len()];
     out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
+
     for (key, value) in stored {
         row.fill(Datum::Null);
         plan.target.codec.decode_into(key, StoredValue::Shared(value), Some(&plan.needed_columns), &mut row)?;
@@ -165,28 +171,33 @@ fn eval_limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
 }
 
 /// Runs a read at the transaction's snapshot.
-pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<Read> {
+pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<Read> {
     let KeyPlan::Read(read) = &**plan else { return Err(SqlError::internal("a writing plan was run as a read")) };
-    let env = work.env(&[]);
+    let env = state.env(&[]);
     let limit = eval_limit(read, &env)?;
-    work.reader.count(Counter::Scans, plan.scanned(), 1);
-    let txn = work.reader.txn(read.target.table.storage_id);
+    state.reader.count(Counter::Scans, plan.scanned(), 1);
+    let txn = state.reader.txn(read.target.table.storage_id);
+
+    // A read that would first need a snapshot may find its row in one round trip by a hint.
     let needs_snapshot = read.selection.index.is_some() || (read.lock.is_some() && read.selection.filter.is_some());
     if needs_snapshot
         && limit != Some(0)
-        && let Some(lookup) = HintedLookup::new(&read.target, &read.selection, work)
+        && let Some(lookup) = HintedLookup::new(&read.target, &read.selection, state)
         && let Some(row) = Box::pin(read_by_hint(read, lookup)).await?
     {
-        return eval_returning(Some(&read.projection), &[row], work).map(Read::Rows);
+        return eval_returning(Some(&read.projection), &[row], state).map(Read::Rows);
     }
+
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
         let keys = row_keys(points, &read.selection, &read.target, txn, &env).await?;
-        return Ok(Read::Rows(lock_points(read, lock, work, txn, keys).await?));
+        return Ok(Read::Rows(lock_points(read, lock, state, txn, keys).await?));
     }
+
     if plan.index().is_some() {
-        let scan = by_index::IndexRead::new(plan, work, limit)?;
+        let scan = by_index::IndexRead::new(plan, state, limit)?;
         return Ok(Read::Index(Box::new(scan)));
     }
+
     match &read.selection.access {
         Access::Points(points) => {
             let keys = point_keys(points, &read.target.codec, &env)?;
@@ -196,22 +207,24 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<R
                 [one] => vec![txn.get_alone(one).await?],
                 many => txn.get_many(many).await?,
             };
+
             let mut rows = Rows::default();
-            let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
-            project(read, found, &env, &mut rows)?;
+            let stored_rows = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            project(read, stored_rows, &env, &mut rows)?;
             Ok(Read::Rows(rows))
         }
         Access::Range { prefix, low, high } => {
             let range = key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&read.target.table), &env)?;
             let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
+
             let options =
                 ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
             Ok(Read::Range(Box::new(RangeScan {
                 plan: Arc::clone(plan),
                 scan: txn.scan(options),
-                params: work.params.to_vec(),
-                now_us: work.now_us,
-                settings: work.settings.clone(),
+                params: state.params.to_vec(),
+                now_us: state.now_us,
+                settings: state.settings.clone(),
             })))
         }
     }
@@ -226,29 +239,30 @@ async fn read_by_hint(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Op
 async fn lock_points(
     plan: &ReadPlan,
     clause: &RowLockClause,
-    work: &ExecutionState<'_>,
+    state: &ExecutionState<'_>,
     txn: &Txn,
     keys: Vec<Bytes>,
 ) -> SqlResult<Rows> {
-    let locking = work.locking.as_ref().ok_or_else(|| SqlError::internal("a statement without a way to lock rows"))?;
+    let locking = state.locking.as_ref().ok_or_else(|| SqlError::internal("a statement without a way to lock rows"))?;
     let lock = |keys: Vec<Bytes>| async move {
         let table = &plan.target.table;
         let rows = locking.lock_as(txn, table, &keys, clause.mode, clause.on_locked).await?;
         Ok(keys.into_iter().zip(rows).collect())
     };
-    let found = lock_rows(
+    let locked_rows = lock_rows(
         &plan.target,
         &plan.selection,
-        work,
+        state,
         txn,
         keys,
         RowLockOptions { mode: clause.mode, on_locked: clause.on_locked },
         lock,
     )
     .await?;
-    let mut rows = Rows { count: found.len(), datums: Vec::new() };
-    for (_, row) in &found {
-        plan.projection.eval(&work.env(row), &mut rows.datums)?;
+
+    let mut rows = Rows { count: locked_rows.len(), datums: Vec::new() };
+    for (_, row) in &locked_rows {
+        plan.projection.eval(&state.env(row), &mut rows.datums)?;
     }
     Ok(rows)
 }
@@ -275,10 +289,13 @@ impl RangeScan {
     pub async fn next(&mut self) -> SqlResult<Option<RangePage>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
         let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
+
+        // Plain columns without a filter need no evaluation, so their rows stay undecoded until they are sent.
         if let Some(columns) = plan.projection.plain_columns().filter(|_| plan.selection.filter.is_none()) {
             let rows = StoredRows::new(Arc::clone(&self.plan), columns.collect(), page.rows);
             return Ok(Some(RangePage::Stored(rows)));
         }
+
         let mut rows = Rows::default();
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
@@ -288,75 +305,84 @@ impl RangeScan {
 
 /// Runs an INSERT, UPDATE or DELETE, buffering its writes in the transaction. Returns the row count and the RETURNING
 /// values.
-pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
+pub async fn write(plan: &KeyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     tracing::trace!(write_path = "key plan");
     match plan {
-        KeyPlan::Insert(plan) => run_insert(plan, work).await,
-        KeyPlan::Modify(modified) => {
-            work.reader.count(Counter::Scans, plan.scanned(), 1);
-            run_modify(modified, work).await
+        KeyPlan::Insert(plan) => run_insert(plan, state).await,
+        KeyPlan::Modify(modify) => {
+            state.reader.count(Counter::Scans, plan.scanned(), 1);
+            run_modify(modify, state).await
         }
         KeyPlan::Read(_) => Err(SqlError::internal("a reading plan was run as a write")),
     }
 }
 
-async fn run_insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
+async fn run_insert(plan: &InsertPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
-    let drawn = work.sequences.next_for_rows(&plan.draws).await?;
+    let drawn = state.sequences.next_for_rows(&plan.draws).await?;
     for (at, scalars) in plan.rows.iter().enumerate() {
-        let env = work.env(drawn.get(at).map_or(&[], Vec::as_slice));
+        let env = state.env(drawn.get(at).map_or(&[], Vec::as_slice));
         let mut row = scalars.iter().map(|scalar| scalar.eval(&env)).collect::<SqlResult<Vec<Datum>>>()?;
         if let Some(at) = row_id {
-            row[at] = Datum::Int8(work.row_ids.next().await?);
+            row[at] = Datum::Int8(state.row_ids.next().await?);
         }
         rows.push(row);
     }
-    let txn = work.reader.txn(plan.target.table.storage_id);
-    let locks = work.insert_locks(&plan.target, &rows).await;
-    plan.target.insert(txn, &rows, &locks, work.options(plan.target.table.storage_id)).await?;
-    work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
-    work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
-    eval_returning(plan.returning.as_ref(), &rows, work)
+
+    let txn = state.reader.txn(plan.target.table.storage_id);
+    let locks = state.insert_locks(&plan.target, &rows).await;
+    plan.target.insert(txn, &rows, &locks, state.options(plan.target.table.storage_id)).await?;
+    state.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
+
+    // Constraints are checked after all rows are written, since the rows may refer to each other.
+    state.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
+    eval_returning(plan.returning.as_ref(), &rows, state)
 }
 
-fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &ExecutionState<'_>) -> SqlResult<Rows> {
+fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let mut out = Rows { count: rows.len(), datums: Vec::new() };
     if let Some(returning) = returning {
         for row in rows {
-            returning.eval(&work.env(row), &mut out.datums)?;
+            returning.eval(&state.env(row), &mut out.datums)?;
         }
     }
     Ok(out)
 }
 
-async fn run_modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
+async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
-    let txn = work.reader.txn(target.table.storage_id);
-    let changes = changes_of(plan, work, rows_to_change(plan, work, txn).await?)?;
+    let txn = state.reader.txn(target.table.storage_id);
+    let changes = changes_of(plan, state, rows_to_change(plan, state, txn).await?)?;
+
     if plan.assignments.is_some() {
-        let order = target.update(txn, &changes, work.options(target.table.storage_id)).await?;
-        work.reader.wrote(Counter::Updated, &target.table, changes.len());
-        work.enforce_constraints(&target.table, order.len(), |at| {
-            RowChange::Update(&changes[order[at]].old, &changes[order[at]].row)
-        })
-        .await?;
+        let order = target.update(txn, &changes, state.options(target.table.storage_id)).await?;
+        state.reader.wrote(Counter::Updated, &target.table, changes.len());
+        state
+            .enforce_constraints(&target.table, order.len(), |at| {
+                RowChange::Update(&changes[order[at]].old, &changes[order[at]].row)
+            })
+            .await?;
     } else {
-        target.delete(txn, &changes, work.options(target.table.storage_id)).await?;
-        work.reader.wrote(Counter::Deleted, &target.table, changes.len());
-        work.enforce_constraints(&target.table, changes.len(), |at| RowChange::Delete(&changes[at].row)).await?;
+        target.delete(txn, &changes, state.options(target.table.storage_id)).await?;
+        state.reader.wrote(Counter::Deleted, &target.table, changes.len());
+        state.enforce_constraints(&target.table, changes.len(), |at| RowChange::Delete(&changes[at].row)).await?;
     }
+
     let rows: Vec<Vec<Datum>> = changes.into_iter().map(|change| change.row).collect();
-    eval_returning(plan.returning.as_ref(), &rows, work)
+    eval_returning(plan.returning.as_ref(), &rows, state)
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
-    let txn = work.reader.txn(plan.target.table.storage_id);
+fn changes_of(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+    let txn = state.reader.txn(plan.target.table.storage_id);
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
+
         let old = plan.target.kept(txn, &row);
-        let env = work.env(&row);
+
+        // All expressions see the old row, so none is assigned before all are evaluated.
+        let env = state.env(&row);
         let values: Vec<Datum> = assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
         for ((at, _), value) in assignments.iter().zip(values) {
             row[*at] = value;
@@ -375,65 +401,73 @@ pub(super) fn assigns_key(plan: &ModifyPlan) -> bool {
 
 /// Returns the mode in which an UPDATE or DELETE locks `rows`. They matter only to an UPDATE of a key column, which
 /// needs a stronger lock if the value really changes.
-fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<RowLockMode> {
+fn lock_mode(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<RowLockMode> {
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    Ok(plan.target.update_lock(&changes_of(plan, work, rows)?))
+    Ok(plan.target.update_lock(&changes_of(plan, state, rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
 /// its row speculatively.
 async fn rows_to_change(
     plan: &ModifyPlan,
-    work: &ExecutionState<'_>,
+    state: &ExecutionState<'_>,
     txn: &Txn,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
     };
+
+    // A statement that would first read its row at a snapshot may lock it in one round trip by a hint.
     if (plan.selection.filter.is_some() || assigns_key(plan))
-        && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, work)
+        && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, state)
         && let Some(row) =
-            Box::pin(lookup.lock(|key, row| lock_mode(plan, work, vec![(key.clone(), row.to_vec())]).ok())).await?
+            Box::pin(lookup.lock(|key, row| lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok())).await?
     {
         return Ok(vec![row]);
     }
-    let keys = row_keys(points, &plan.selection, &plan.target, txn, &work.env(&[])).await?;
-    let Some(locking) = work.locking(plan.target.table.storage_id) else {
-        return snapshot_rows(&plan.target, &plan.selection, work, txn, keys).await;
+
+    let keys = row_keys(points, &plan.selection, &plan.target, txn, &state.env(&[])).await?;
+    let Some(locking) = state.locking(plan.target.table.storage_id) else {
+        return snapshot_rows(&plan.target, &plan.selection, state, txn, keys).await;
     };
+
     // Try to read the row from a local follower without locking it; the commit then verifies that it was current. Do
     // not do this for an UPDATE of a key column, which must take a stronger row lock.
     if let [key] = &keys[..]
-        && work.may_speculate
+        && state.may_speculate
         && !assigns_key(plan)
         && let Some(value) = Box::pin(txn.get_speculative(key)).await
     {
         return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
     }
+
+    // The lock mode for an assignment to a key column depends on whether the value changes, so read the rows first.
     let visible_rows = if assigns_key(plan) {
-        Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.clone())).await?
+        Box::pin(snapshot_rows(&plan.target, &plan.selection, state, txn, keys.clone())).await?
     } else {
         Vec::new()
     };
-    let mode = lock_mode(plan, work, visible_rows)?;
+    let mode = lock_mode(plan, state, visible_rows)?;
+
     let lock = |keys: Vec<Bytes>| async move {
-        let rows = if may_violate(plan, work.params) {
-            Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?
+        let rows = if may_violate(plan, state.params) {
+            Box::pin(check_and_lock(plan, state, locking, &keys, mode)).await?
         } else {
             locking.lock(txn, &keys, mode, false).await?
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    lock_rows(&plan.target, &plan.selection, work, txn, keys, RowLockOptions { mode, on_locked: OnLocked::Wait }, lock)
+    lock_rows(&plan.target, &plan.selection, state, txn, keys, RowLockOptions { mode, on_locked: OnLocked::Wait }, lock)
         .await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
 /// assigns NULL to a NOT NULL column.
 fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
-    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return false };
+    let Some(assignments) = &plan.assignments else { return false };
+    let table = &plan.target.table;
     !plan.target.checks.is_empty()
         || !plan.target.not_valid_not_nulls.is_empty()
         || table.family.partition.is_some()
@@ -455,19 +489,20 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
 /// snapshot) against the constraints, so that a violation is reported at once.
 async fn check_and_lock(
     plan: &ModifyPlan,
-    work: &ExecutionState<'_>,
+    state: &ExecutionState<'_>,
     locking: &RowLocking,
     keys: &[Bytes],
     mode: RowLockMode,
 ) -> SqlResult<Vec<LockedRow>> {
-    let txn = work.reader.txn(plan.target.table.storage_id);
-    let blocked = match locking.try_lock(txn, keys, mode).await? {
+    let txn = state.reader.txn(plan.target.table.storage_id);
+    let blocked_key = match locking.try_lock(txn, keys, mode).await? {
         Ok(rows) => return Ok(rows),
-        Err(blocked) => blocked,
+        Err(blocked_key) => blocked_key,
     };
-    let visible_rows = snapshot_rows(&plan.target, &plan.selection, work, txn, keys.to_vec()).await?;
-    for change in changes_of(plan, work, visible_rows)?.iter().filter(|change| change.old_key <= blocked) {
-        plan.target.check_row(&change.row, work.settings)?;
+
+    let visible_rows = snapshot_rows(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
+    for change in changes_of(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key) {
+        plan.target.check_row(&change.row, state.settings)?;
     }
     locking.lock(txn, keys, mode, false).await
 }
@@ -476,7 +511,7 @@ async fn check_and_lock(
 async fn snapshot_rows(
     target: &Target,
     selection: &Selection,
-    work: &ExecutionState<'_>,
+    state: &ExecutionState<'_>,
     txn: &Txn,
     keys: Vec<Bytes>,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
@@ -485,11 +520,12 @@ async fn snapshot_rows(
         [one] => vec![txn.get(one).await?],
         many => txn.get_many(many).await?,
     };
+
     let mut rows = Vec::with_capacity(keys.len());
     for (key, value) in keys.into_iter().zip(values) {
         let Some(value) = value else { continue };
         let row = target.codec.decode(&key, &value)?;
-        if passes_filter(selection, &work.env(&row))? {
+        if passes_filter(selection, &state.env(&row))? {
             rows.push((key, row));
         }
     }
@@ -509,7 +545,7 @@ struct RowLockOptions {
 async fn lock_rows<L>(
     target: &Target,
     selection: &Selection,
-    work: &ExecutionState<'_>,
+    state: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
     RowLockOptions { mode, on_locked }: RowLockOptions,
@@ -518,11 +554,12 @@ async fn lock_rows<L>(
 where
     L: Future<Output = SqlResult<Vec<(Bytes, LockedRow)>>>,
 {
-    let one_snapshot = work.locking.as_ref().is_some_and(|l| l.isolation.keeps_snapshot());
-    if one_snapshot || selection.filter.is_some() {
-        let visible_rows = snapshot_rows(target, selection, work, txn, keys).await?;
+    let keeps_snapshot = state.locking.as_ref().is_some_and(|locking| locking.isolation.keeps_snapshot());
+    if keeps_snapshot || selection.filter.is_some() {
+        let visible_rows = snapshot_rows(target, selection, state, txn, keys).await?;
         keys = visible_rows.into_iter().map(|(key, _)| key).collect();
     }
+
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -530,15 +567,19 @@ where
         // Only with a snapshot can the leader tell which of several rows were replaced during a wait.
         txn.read_ts().await?;
     }
+
+    // Note which locks the transaction has now, so that unlocking below releases only those taken here.
     let place = txn.lock_place();
     let mut rows = Vec::<(Bytes, _)>::with_capacity(keys.len());
-    let mut unwanted = Vec::new();
-    for (asked, mut locked) in lock(keys).await? {
-        let mut key = asked.clone();
-        if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
+    let mut keys_to_unlock = Vec::new();
+    for (requested_key, mut locked) in lock(keys).await? {
+        let mut key = requested_key.clone();
+        if let Some(locking) = state.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
             // The row was deleted or got a new primary key during the lock wait, so follow it to its new key. If a
             // different row has taken the old key, it is unlocked again below.
-            unwanted.extend(locked.value.is_some().then(|| asked.clone()));
+            if locked.value.is_some() {
+                keys_to_unlock.push(requested_key.clone());
+            }
             let request = locking.request(mode, on_locked);
             let followed = txn.follow_row(key, locked, &request).await;
             (key, locked) = followed.map_err(|error| lock_error(&target.table, error))?;
@@ -546,19 +587,22 @@ where
                 return Err(moved_away());
             }
         }
+
         let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
         let row = target.codec.decode(&key, &value)?;
         // Recheck the WHERE clause on the locked row. The filter lacks the conditions on the primary key, so for a
         // lookup by primary key also check that the key is unchanged.
-        if (selection.index.is_some() || key == asked) && passes_filter(selection, &work.env(&row))? {
+        if (selection.index.is_some() || key == requested_key) && passes_filter(selection, &state.env(&row))? {
             rows.push((key, row))
         } else {
-            unwanted.push(key)
+            keys_to_unlock.push(key)
         }
     }
-    unwanted.retain(|key| rows.iter().all(|(locked_key, _)| locked_key != key));
-    if !unwanted.is_empty() {
-        txn.unlock_rows(&unwanted, place);
+
+    // A returned row may have moved to one of these keys, and must stay locked.
+    keys_to_unlock.retain(|key| rows.iter().all(|(locked_key, _)| locked_key != key));
+    if !keys_to_unlock.is_empty() {
+        txn.unlock_rows(&keys_to_unlock, place);
     }
     Ok(rows)
 }

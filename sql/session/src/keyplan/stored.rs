@@ -57,15 +57,19 @@ impl StoredRows {
     pub fn values(&self, row: usize) -> SqlResult<Vec<Value<'_>>> {
         let (key, stored) = &self.rows[row];
         let target = self.plan.target();
-        let mut values = Vec::from_iter(self.columns.iter().map(|_| Value::Datum(Datum::Null)));
+
+        // The result column of a table column. Leading columns often keep their position, which saves the search.
         let place =
             |at: usize| if self.columns.get(at) == Some(&at) { Ok(at) } else { self.columns.binary_search(&at) };
+
+        let mut values = Vec::from_iter(self.columns.iter().map(|_| Value::Datum(Datum::Null)));
         target.codec.cells(
             key,
             StoredValue::Shared(stored),
             |at| place(at).is_ok(),
             |at, cell| {
-                let (Ok(place), column_type) = (place(at), target.table.columns[at].column_type) else { return Ok(()) };
+                let column_type = target.table.columns[at].column_type;
+                let Ok(place) = place(at) else { return Ok(()) };
                 values[place] = match cell {
                     Cell::Field(Payload::Bytes(text)) if column_type.pg_type.is_text() => Value::Text(text),
                     Cell::Field(payload) => Value::Datum(StoredValue::Shared(stored).datum(payload, column_type)?),
@@ -82,13 +86,14 @@ impl StoredRows {
         let (key, stored) = &self.rows[row];
         let target = self.plan.target();
         let position = self.columns[column];
-        let mut found = Datum::Null;
+
+        let mut value = Datum::Null;
         target.codec.cells(
             key,
             StoredValue::Shared(stored),
             |at| at == position,
             |at, cell| {
-                found = match cell {
+                value = match cell {
                     Cell::Field(payload) => {
                         StoredValue::Shared(stored).datum(payload, target.table.columns[at].column_type)?
                     }
@@ -97,6 +102,6 @@ impl StoredRows {
                 Ok(())
             },
         )?;
-        Ok(found)
+        Ok(value)
     }
 }

@@ -56,11 +56,13 @@ struct CacheKey {
 impl CacheScope<'_> {
     /// Returns the cache key; `None` if the text is too long or the catalog is private to the session.
     fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
-        (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
-            let searched = self.catalog.searched().clone();
-            let settings = Arc::clone(self.settings_key);
-            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings }
-        })
+        if self.catalog.private || text.as_ref().len() > normalise::MAX_SHAPE_BYTES {
+            return None;
+        }
+
+        let path_and_role = self.catalog.searched().clone();
+        let settings = Arc::clone(self.settings_key);
+        Some(CacheKey { text: text.into(), is_shape, types, path_and_role, settings })
     }
 
     fn shape_key(&self, sql: &str) -> Option<(CacheKey, Vec<Literal>)> {
@@ -81,6 +83,7 @@ impl CacheScope<'_> {
         // the transaction's start time, and the transaction may not have begun yet.
         let timeless = (self.format.now_us != 0).then(|| FormatSettings { now_us: 0, ..self.format.clone() });
         let format = timeless.as_ref().unwrap_or(self.format);
+
         literals
             .zip(types)
             .map(|(literal, pg_type)| text::parse_plain(&Text::from(&*literal.value(sql)), *pg_type, format).ok())
@@ -100,6 +103,7 @@ struct CacheEntry {
     /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
     /// attempt is not repeated at the same version.
     no_key_plan_at: Option<u64>,
+    /// How many times planning with parameters in place of the varying literals has failed.
     failures: u8,
 }
 
@@ -118,11 +122,13 @@ impl CacheEntry {
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
         let pairs = || literals.iter().zip(&self.constants);
-        if pairs().any(|(literal, constant)| {
+        let has_other_constant = pairs().any(|(literal, constant)| {
             constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
-        }) {
+        });
+        if has_other_constant {
             return None;
         }
+
         let plan = self.valid_plan(scope.catalog)?;
         let varying = pairs().filter(|(_, constant)| constant.is_none()).map(|(literal, _)| literal);
         scope.parse_literals(sql, varying, &plan.param_types).map(|values| (plan, values))
@@ -163,17 +169,24 @@ impl StatementCache {
     }
 
     fn put(&self, key: CacheKey, entry: CacheEntry) {
-        entry.plan.iter().flat_map(|plan| plan.queries()).for_each(|query| query.share());
+        for query in entry.plan.iter().flat_map(|plan| plan.queries()) {
+            query.share();
+        }
+
         // Declared before the mutex guard, so that evicted plans are dropped after the mutex is released.
         let mut displaced = Vec::new();
         let (entries, bytes) = &mut *self.0.lock();
         *bytes += entry.bytes(&key);
-        let mut replaced = entries.push(key, Arc::new(entry));
-        while let Some((key, entry)) =
-            replaced.take().or_else(|| if *bytes > MAX_BYTES { entries.pop_lru() } else { None })
+        if let Some((key, replaced)) = entries.push(key, Arc::new(entry)) {
+            *bytes -= replaced.bytes(&key);
+            displaced.push(replaced);
+        }
+
+        while *bytes > MAX_BYTES
+            && let Some((key, evicted)) = entries.pop_lru()
         {
-            *bytes -= entry.bytes(&key);
-            displaced.push(entry);
+            *bytes -= evicted.bytes(&key);
+            displaced.push(evicted);
         }
     }
 }
@@ -219,8 +232,8 @@ impl StatementPlanner {
     ) {
         let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
         let is_known = self.cache.get(&key).is_some();
-        self.cache
-            .put(key, if is_known { CacheEntry::of_text(plan, command, analysis) } else { CacheEntry::default() });
+        let entry = if is_known { CacheEntry::of_text(plan, command, analysis) } else { CacheEntry::default() };
+        self.cache.put(key, entry);
     }
 
     /// Looks up a simple-protocol statement by its shape (its text without literals), or else by its text. Returns the
@@ -229,10 +242,11 @@ impl StatementPlanner {
         if let Some((key, literals)) = scope.shape_key(sql) {
             // The text of an unknown shape is not looked up, because shapes are recorded first.
             let entry = self.cache.get(&key)?;
-            if let Some(found) = entry.instance(sql, &literals, scope) {
-                return Some(found);
+            if let Some(instance) = entry.instance(sql, &literals, scope) {
+                return Some(instance);
             }
         }
+
         let (plan, ..) = self.find_text(sql, &[], scope)?;
         plan.param_types.is_empty().then_some((plan, Vec::new()))
     }
@@ -250,19 +264,23 @@ impl StatementPlanner {
         if !is_shareable(plan) {
             return;
         }
+
         let Some((key, literals)) = scope.shape_key(sql) else {
             return self.offer_text(sql, command, &[], plan, analysis, scope);
         };
+
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
         let Some(cached) = self.cache.get(&key) else {
             let constants = texts.map(|text| Some(text.to_owned())).collect();
             return self.cache.put(key, CacheEntry { constants, ..CacheEntry::default() });
         };
+
         let is_same_text = texts.map(Some).eq(cached.constants.iter().map(Option::as_deref));
         self.offer_shape(sql, (key, &literals), &cached, plan, analysis, scope);
         if !is_same_text {
             self.offer_text(sql, command, &[], plan, analysis, scope);
         } else if let Some(key) = scope.key(sql, false, Vec::new()) {
+            // The shape's entry has stood for this text, so this is already the text's second use.
             self.cache.put(key, CacheEntry::of_text(plan, command, analysis));
         }
     }
@@ -283,10 +301,11 @@ impl StatementPlanner {
         if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;
         }
-        let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
+
         let entry = match &plan.kind {
             PlanKind::Key(_) if cached.no_key_plan_at == version => return,
             PlanKind::Key(_) => {
+                // In a key plan all literals become parameters.
                 let text = template_text(sql, literals);
                 let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
                 CacheEntry {
@@ -297,24 +316,24 @@ impl StatementPlanner {
                 }
             }
             _ => {
-                let constants = Vec::from_iter(
-                    texts
-                        .zip(&cached.constants)
-                        .map(|(text, constant)| constant.clone().filter(|constant| constant == text)),
-                );
-                let varying = Vec::from_iter(
-                    literals
-                        .iter()
-                        .zip(&constants)
-                        .filter(|(_, constant)| constant.is_none())
-                        .map(|(literal, _)| *literal),
-                );
-                if varying.is_empty()
-                    || cached.failures == MAX_ATTEMPTS
-                    || (valid_plan.is_some() && constants == cached.constants)
-                {
+                // A literal stays a constant only while its text has been the same in every run.
+                let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
+                let constants: Vec<_> = texts
+                    .zip(&cached.constants)
+                    .map(|(text, constant)| constant.clone().filter(|constant| constant == text))
+                    .collect();
+                let varying: Vec<_> = literals
+                    .iter()
+                    .zip(&constants)
+                    .filter(|(_, constant)| constant.is_none())
+                    .map(|(literal, _)| *literal)
+                    .collect();
+
+                let is_up_to_date = valid_plan.is_some() && constants == cached.constants;
+                if varying.is_empty() || cached.failures == MAX_ATTEMPTS || is_up_to_date {
                     return;
                 }
+
                 match Self::parameterize(sql, &varying, plan, analysis, scope) {
                     Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
                     None => CacheEntry {
@@ -326,6 +345,7 @@ impl StatementPlanner {
                 }
             }
         };
+
         self.cache.put(key, entry);
     }
 
@@ -339,6 +359,7 @@ impl StatementPlanner {
         scope: CacheScope<'_>,
     ) -> Option<StatementPlan> {
         let PlanKind::Query(instance) = &instance.kind else { return None };
+
         let declared = Vec::from_iter(varying.iter().map(|literal| literal.literal_type(sql)));
         let template =
             QueryStatement::analyze(&template_text(sql, varying), catalog, &declared, session_snapshot).ok()?;
@@ -346,8 +367,13 @@ impl StatementPlanner {
         if template.has_domain_parameters || !types.iter().all(|pg_type| has_plain_input(*pg_type)) {
             return None;
         }
+
+        // The template is safe only if these values turn it back into the original statement.
         let values = template.parameters(&scope.parse_literals(sql, varying.iter(), types)?).ok()?;
-        template.is_instance(&values, instance).then(|| StatementPlan::query(template, catalog).ok())?
+        if !template.is_instance(&values, instance) {
+            return None;
+        }
+        StatementPlan::query(template, catalog).ok()
     }
 }
 
@@ -355,14 +381,18 @@ impl StatementPlanner {
 /// statement whose analysis raises a warning, which every client must get, reads the clock, or applies rules that add
 /// queries.
 fn is_shareable(plan: &StatementPlan) -> bool {
-    plan.as_of.is_none()
-        && match &plan.kind {
-            PlanKind::Query(statement) => {
-                let is_repeatable = statement.notices.is_empty() && !statement.lookups.reads_clock;
-                is_repeatable && statement.tag != Some("DO") && statement.queries.len() == 1
-            }
-            kind => matches!(kind, PlanKind::Key(_)),
+    if plan.as_of.is_some() {
+        return false;
+    }
+
+    match &plan.kind {
+        PlanKind::Query(statement) => {
+            let is_repeatable = statement.notices.is_empty() && !statement.lookups.reads_clock;
+            is_repeatable && statement.tag != Some("DO") && statement.queries.len() == 1
         }
+        PlanKind::Key(_) => true,
+        _ => false,
+    }
 }
 
 /// Returns whether a literal of this type can safely be replaced by a parameter in a cached plan. That excludes types
@@ -371,6 +401,7 @@ fn has_plain_input(pg_type: PgType) -> bool {
     use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
     match pg_type.row().category {
         'A' => matches!(pg_type.oid(), INT4_ARRAY | INT8_ARRAY | TEXT_ARRAY),
+        // The `typcategory` codes of boolean, date/time, enum, network, numeric, string, timespan and user types.
         category => "BDEINSTU".contains(category) && !pg_type.is_named() && pg_type != PgType::Bpchar,
     }
 }
@@ -378,10 +409,10 @@ fn has_plain_input(pg_type: PgType) -> bool {
 /// Returns `sql` with `$n` in place of these literals.
 fn template_text(sql: &str, literals: &[Literal]) -> String {
     let mut text = String::new();
-    let mut copied = 0;
+    let mut copied_until = 0;
     for (number, literal) in (1..).zip(literals) {
-        text.extend([&sql[copied..literal.start], &format!(" ${number} ")]);
-        copied = literal.end;
+        text.extend([&sql[copied_until..literal.start], &format!(" ${number} ")]);
+        copied_until = literal.end;
     }
-    text + &sql[copied..]
+    text + &sql[copied_until..]
 }

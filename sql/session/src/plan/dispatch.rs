@@ -74,19 +74,19 @@ impl StatementPlanner {
             Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
             Command::Define(tag) => Ok(StatementPlan::from_kind(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
-                let placed = |error: SqlError| error.shifted(create.query_at as u32);
-                let command = parse_one(&create.query).map_err(placed)?;
-                let query = self.plan(&create.query, &command, catalog, options).map_err(placed)?;
+                let shift_position = |error: SqlError| error.shifted(create.query_at as u32);
+                let command = parse_one(&create.query).map_err(shift_position)?;
+                let query = self.plan(&create.query, &command, catalog, options).map_err(shift_position)?;
                 let plan = StatementPlan::from_kind(PlanKind::CreateAs(Arc::clone(create)));
                 Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
-
             Command::Fetch(fetch) => Ok(StatementPlan::from_kind(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
                 let cursor = &declare.cursor;
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
                 let query = query.map_err(|error| error.shifted(cursor.query_at as u32))?;
                 check_cursor(cursor, &query)?;
+
                 // DECLARE has the parameters of its query.
                 let plan = StatementPlan::from_kind(PlanKind::Declare(Arc::clone(declare)));
                 Ok(StatementPlan { param_types: query.param_types, ..plan })
@@ -98,6 +98,7 @@ impl StatementPlanner {
                     let query = self.plan(&inner.sql, &inner.command, catalog, options);
                     plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
                 }
+
                 let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
                 Ok(StatementPlan { fields: Some(fields), ..plan })
             }
@@ -155,6 +156,7 @@ impl StatementPlanner {
         if !parsed.is_parsed_from(sql) {
             return self.analyze(sql, catalog, options);
         }
+
         let statement =
             QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
         executor_plan(statement?, catalog)
@@ -173,7 +175,8 @@ impl StatementPlanner {
 
 fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
     let plan = StatementPlan::query(statement, catalog)?;
-    check_materialized(&plan, catalog).map(|()| plan)
+    check_materialized(&plan, catalog)?;
+    Ok(plan)
 }
 
 /// Returns whether the user may run this key plan, by the checks that the analyser makes. A key plan asks for whole
@@ -206,6 +209,7 @@ fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
         inserted: &whole_row,
         updated: &whole_row,
     };
+
     let authority: &dyn Authority = catalog;
     authority.check_schema_of(relation).is_ok()
         && authority.check_relation(&relation_use).is_ok()
@@ -235,24 +239,25 @@ fn has_triggers_or_rules(plan: &StatementPlan, catalog: &CatalogSnapshot) -> boo
         PlanKind::Key(plan) => matches!(**plan, KeyPlan::Insert(_)),
         _ => false,
     };
-    let computes = |id: u32| {
+    let needs_executor = |id: u32| {
         catalog.has_rules(id) || if inserts { catalog.computes_rows(id) } else { catalog.computes_changes(id) }
     };
-    plan.writes && plan.tables.iter().any(|(id, mode)| *mode >= Mode::RowExclusive && computes(*id))
+    plan.writes && plan.tables.iter().any(|(id, mode)| *mode >= Mode::RowExclusive && needs_executor(*id))
 }
 
 /// Checks the query of a cursor. Fails with 0A000 if it changes rows, or locks rows in a WITH HOLD or SCROLL cursor.
 fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<()> {
-    let refused = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    let unsupported = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+
     if query.changes_rows() {
-        return Err(refused("DECLARE CURSOR must not contain data-modifying statements in WITH"));
+        return Err(unsupported("DECLARE CURSOR must not contain data-modifying statements in WITH"));
     }
     if query.locks_rows() && cursor.hold {
-        return Err(refused("DECLARE CURSOR WITH HOLD ... FOR UPDATE is not supported")
+        return Err(unsupported("DECLARE CURSOR WITH HOLD ... FOR UPDATE is not supported")
             .with_detail("Holdable cursors must be READ ONLY."));
     }
     if query.locks_rows() && cursor.scroll == Some(true) {
-        return Err(refused("DECLARE SCROLL CURSOR ... FOR UPDATE is not supported")
+        return Err(unsupported("DECLARE SCROLL CURSOR ... FOR UPDATE is not supported")
             .with_detail("Scrollable cursors must be READ ONLY."));
     }
     Ok(())

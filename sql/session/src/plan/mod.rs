@@ -120,25 +120,32 @@ impl ConstraintChecks {
         // Generated columns change with the columns that they are computed from.
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
         let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
+
         let changes_foreign_key =
             table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
-        let unique = table.indexes.iter().filter(|index| index.unique);
-        let keys =
-            table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
+        let unique_indexes = table.indexes.iter().filter(|index| index.unique);
+        let unique_columns = unique_indexes.flat_map(|index| index.columns.iter().map(|column| column.at));
+        let mut key_columns = table.key.iter().copied().chain(unique_columns);
+        let changes_linked_key = table.is_linked() && key_columns.any(|at| assigned.contains(&at));
+
         // An update of a column in a deferrable index needs checks. So does an update of that table's primary key,
         // because a deferred check finds its row by the primary key.
-        let shared = table.indexes.iter().filter(|index| index.is_deferrable());
-        let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
-        let needs_checks =
-            changes_foreign_key || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
+        let deferrable_indexes = table.indexes.iter().filter(|index| index.is_deferrable());
+        let changes_deferrable_key =
+            deferrable_indexes.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
+
+        let needs_checks = changes_foreign_key || changes_deferrable_key || changes_linked_key;
         if needs_checks || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
+
     fn for_insert(table: &TableDescriptor) -> Self {
         if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }
     }
+
     fn for_delete(table: &TableDescriptor) -> Self {
         if table.family.referrers.is_empty() { ConstraintChecks::No } else { ConstraintChecks::Keys }
     }
+
     fn for_key_plan(plan: &KeyPlan) -> Self {
         let table = &plan.target().table;
         match plan {
@@ -180,11 +187,14 @@ impl StatementPlan {
     fn from_key_plan(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
         let constraint_checks = ConstraintChecks::for_key_plan(&plan);
         let table = plan.target().table.id;
-        let mode = match (plan.writes(), plan.locks()) {
-            (true, _) => Mode::RowExclusive,
-            (false, true) => Mode::RowShare,
-            (false, false) => Mode::AccessShare,
+        let mode = if plan.writes() {
+            Mode::RowExclusive
+        } else if plan.locks() {
+            Mode::RowShare
+        } else {
+            Mode::AccessShare
         };
+
         StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: constraint_checks.table_locks(table, mode, catalog),
@@ -228,8 +238,9 @@ impl StatementPlan {
 
     /// Returns whether the plan is still valid for `catalog` and its user.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        (self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor)
-            || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
+        let is_same_catalog_and_user =
+            self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor;
+        is_same_catalog_and_user || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
     }
 
     /// Returns the oids of the relations and functions that the statement refers to.
@@ -242,7 +253,10 @@ impl StatementPlan {
 
     /// Fails with 42501 if the plan's user lacks a privilege. Key plans are skipped: they were checked when compiled.
     pub fn check_privileges(&self) -> SqlResult<()> {
-        Ok(self.queries().iter().try_for_each(|query| query.statement().check_privileges())?)
+        for query in self.queries() {
+            query.statement().check_privileges()?;
+        }
+        Ok(())
     }
 
     /// Returns whether both plans have result columns of the same names and types.

@@ -76,6 +76,7 @@ impl QueryStatement {
         let declared =
             Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
         let names: Arc<dyn pg::Catalog> = Arc::<CatalogSnapshot>::clone(catalog);
+
         let analysis = match parsed.kind() {
             Kind::Code => {
                 let call = executor::routine::code_statement(parsed, &names, session_snapshot);
@@ -87,6 +88,7 @@ impl QueryStatement {
         };
         let analyzer::Analysis { statements, main, parameter_types: types, copy_error, notices, lookups } =
             analysis.map_err(located)?;
+
         let write_kind = parsed.write_kind();
         let no_copy = copy_error.map(SqlError::from);
         let tag = parsed.is_call().then_some("CALL");
@@ -96,6 +98,7 @@ impl QueryStatement {
             analyzed.locks.extend(&query.locks);
             analyzed.queries.push(query);
         }
+
         analyzed.has_domain_parameters = types.iter().any(|oid| catalog.has_domain(*oid));
         let supported_types = types.into_iter().map(PgType::from_oid).collect::<Option<_>>();
         analyzed.parameter_types = supported_types
@@ -126,12 +129,16 @@ impl QueryStatement {
 
     /// Whether an analysis against `catalog` would give the same statement.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        self.queries.first().is_some_and(|first| Arc::ptr_eq(first.catalog(), catalog))
-            || self.valid_for.check(catalog, || {
-                !self.queries.is_empty()
-                    && self.queries.iter().all(|query| query.is_valid(catalog))
-                    && self.lookups.is_valid(&**catalog)
-            })
+        let is_same_catalog = self.queries.first().is_some_and(|first| Arc::ptr_eq(first.catalog(), catalog));
+        if is_same_catalog {
+            return true;
+        }
+
+        self.valid_for.check(catalog, || {
+            !self.queries.is_empty()
+                && self.queries.iter().all(|query| query.is_valid(catalog))
+                && self.lookups.is_valid(&**catalog)
+        })
     }
 
     /// Returns whether substituting `values` for this statement's parameters gives the statement `other`; see
@@ -153,9 +160,13 @@ impl QueryStatement {
     /// Returns the position and the columns of the SELECT among the actions of the statement's rules, whose rows the
     /// simple query protocol sends. Fails with 0A000 if the statement would return several results.
     pub fn select_action(&self) -> SqlResult<Option<(usize, Arc<[Field]>)>> {
+        if self.write_kind.is_none() {
+            return Ok(None);
+        }
+
         let others = (0..self.queries.len()).filter(|at| Some(*at) != self.main);
         let mut selects = others.filter(|at| self.queries[*at].statement().is_select_action());
-        let Some(at) = self.write_kind.and_then(|_| selects.next()) else { return Ok(None) };
+        let Some(at) = selects.next() else { return Ok(None) };
         if selects.next().is_some() || self.fields()?.is_some() {
             return Err(SqlError::unsupported("a statement whose rules make it return several results"));
         }
@@ -174,11 +185,13 @@ fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });
     let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(not_a_query_error)?;
+
     let origin = column.origin.and_then(|(oid, at)| {
         let table = catalog.by_id(pg::oids::id_of(oid)?)?;
         Some((oids::of(table.id), i16::try_from(table.visible().nth(at)?.1.id).ok()?))
     });
     let (table_oid, column_id) = origin.unwrap_or_default();
+
     Ok(Field {
         table_oid,
         column_id,
