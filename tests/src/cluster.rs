@@ -381,7 +381,9 @@ impl Cluster {
         for &index in indexes {
             self.nodes[index].signal(Signal::KILL);
         }
-        indexes.iter().for_each(|&index| self.reap(index));
+        for &index in indexes {
+            self.reap(index);
+        }
         let lose = |&index: &usize| {
             let node = &self.nodes[index];
             node.power_failure.as_ref().expect("launched with power").fail(&node.data_dir)
@@ -394,7 +396,9 @@ impl Cluster {
         for &index in indexes {
             self.nodes[index].signal(Signal::KILL);
         }
-        indexes.iter().for_each(|&index| self.reap(index));
+        for &index in indexes {
+            self.reap(index);
+        }
     }
 
     fn reap(&mut self, index: usize) {

@@ -158,7 +158,9 @@ impl EmbeddedCluster {
 impl Drop for EmbeddedCluster {
     /// Stops the stores before their files are removed: a failed write would end the process.
     fn drop(&mut self) {
-        self.servers.iter().for_each(|server| server.stop());
+        for server in &self.servers {
+            server.stop();
+        }
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(SHUTDOWN_LIMIT);
         }

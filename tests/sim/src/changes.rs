@@ -272,9 +272,13 @@ impl RegionChanger {
     async fn drop_inbound_messages(self, node: usize, within: Duration) {
         self.world.sleep(Owner::Harness, within).await;
         let others: Vec<_> = (0..self.stores.nodes()).filter(|other| *other != node).collect();
-        others.iter().for_each(|&other| self.stores.network().cut(other, node));
+        for &other in &others {
+            self.stores.network().cut(other, node);
+        }
         self.world.sleep(Owner::Harness, DEAF_FOR).await;
-        others.iter().for_each(|&other| self.stores.network().mend(other, node));
+        for &other in &others {
+            self.stores.network().mend(other, node);
+        }
     }
 
     async fn run_and_count(

@@ -13,7 +13,9 @@ impl Coverage {
     }
     /// Adds all counters of another run.
     pub fn merge(&mut self, other: &Coverage) {
-        other.0.iter().for_each(|(event, by)| self.add(event, *by));
+        for (event, by) in &other.0 {
+            self.add(event, *by);
+        }
     }
     /// Returns a counter's value; 0 if it was never incremented.
     pub fn get(&self, event: &str) -> u64 {

@@ -347,7 +347,9 @@ impl Nemesis {
         match self.rng.random_range(0..3) {
             0 => self.isolate(node, lasts).await,
             1 => {
-                (0..self.target.nodes()).filter(|other| *other != node).for_each(|other| self.network.cut(other, node));
+                for other in (0..self.target.nodes()).filter(|other| *other != node) {
+                    self.network.cut(other, node);
+                }
                 self.wait(lasts).await;
                 self.network.heal();
             }

@@ -378,10 +378,14 @@ impl StoreHost {
     }
 
     fn apply(&self, tasks: Vec<ApplyTask>) {
-        tasks.iter().for_each(|task| self.check_applied_entries(task));
+        for task in &tasks {
+            self.check_applied_entries(task);
+        }
         let old_runs = self.runs();
         let applied = self.applier.run(tasks).expect("what is committed applies");
-        applied.iter().for_each(|result| self.check_runs_at_splits(result, &old_runs));
+        for result in &applied {
+            self.check_runs_at_splits(result, &old_runs);
+        }
         if applied.iter().any(includes_merge) {
             self.drivers.world.count("merges beside runs", u64::from(!old_runs.is_empty()));
             self.drivers.raft_checker.merged(self.handle.store());

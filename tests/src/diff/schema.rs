@@ -120,7 +120,9 @@ impl Table {
     /// Removes a column and its index.
     pub fn remove_column(&mut self, at: usize) {
         let column = self.columns.remove(at);
-        self.rows.iter_mut().for_each(|row| drop(row.remove(at)));
+        for row in &mut self.rows {
+            row.remove(at);
+        }
         self.indexed.retain(|name| *name != column.name);
     }
 

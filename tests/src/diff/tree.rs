@@ -148,7 +148,9 @@ impl Tree {
         if let Body::Literal(literal) = &self.body {
             found.push(literal);
         }
-        self.children().iter().for_each(|child| child.collect_literals(found));
+        for child in self.children() {
+            child.collect_literals(found);
+        }
     }
 
     /// Returns the SQL text. Each literal has two alternative values, and `values` (0 or 1) selects which one is used.

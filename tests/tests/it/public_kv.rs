@@ -206,7 +206,9 @@ async fn eventual_writes_need_no_other_node_and_arrive() {
 
     // Accepted writes survive a kill of the process.
     cluster.kill(0);
-    (0..3).for_each(|n| cluster.start(n));
+    for n in 0..3 {
+        cluster.start(n);
+    }
 
     for node in cluster.nodes() {
         wait::until("it arrives after all", CHANGE_LIMIT, || async {

@@ -101,17 +101,17 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         "cluster_version",
     ]);
     table.row(vec![
-        json!(format!("{:016x}", s.cluster_id)),
-        json!(s.ready),
-        json!(s.serves_sql),
-        json!(s.stores.len()),
-        json!(s.regions),
-        json!(s.regions_without_leader),
-        leader_value(s.pd_leader.as_ref()),
-        json!(s.pd_term),
-        json!(s.last_timestamp),
-        json!(s.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
-        json!(s.version.unwrap_or_default().active),
+        json!(format!("{:016x}", status.cluster_id)),
+        json!(status.ready),
+        json!(status.serves_sql),
+        json!(status.stores.len()),
+        json!(status.regions),
+        json!(status.regions_without_leader),
+        leader_value(status.pd_leader.as_ref()),
+        json!(status.pd_term),
+        json!(status.last_timestamp),
+        json!(status.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
+        json!(status.version.unwrap_or_default().active),
     ]);
     table
 }

@@ -215,7 +215,7 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
         None => scan(client, range).await?,
     };
     let has_peer_on = |r: &RegionStatus, store| r.region.iter().flat_map(|r| &r.peers).any(|p| p.store_id == store);
-    regions.retain(|r| filter.store.is_none_or(|store| on(r, store)));
+    regions.retain(|r| filter.store.is_none_or(|store| has_peer_on(r, store)));
 
     if filter.hot {
         regions.sort_by_key(|r| std::cmp::Reverse(requests_per_second(r)));

@@ -90,7 +90,9 @@ mod tests {
 
     fn of(pieces: &[&str]) -> Checksum {
         let mut checksum = ChecksumBuilder::default();
-        pieces.iter().for_each(|piece| checksum.update(piece.as_bytes()));
+        for piece in pieces {
+            checksum.update(piece.as_bytes());
+        }
         checksum.finish()
     }
 

@@ -104,7 +104,9 @@ impl HistoryRecorder {
         {
             open.write_error.get_or_insert(error);
         }
-        open.transactions.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
+        if let Some(transactions) = &mut open.transactions {
+            transactions.push(transaction.clone());
+        }
     }
 
     /// Counts one occurrence of the error with the description `description`.

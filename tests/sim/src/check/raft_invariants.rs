@@ -47,7 +47,9 @@ impl RaftInvariantChecker {
         let mut seen = self.0.lock();
         if !seen.leaders.contains_key(&(region, term)) {
             // Ignore send errors: the receiver may have been dropped.
-            seen.election_waiters.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
+            for asker in seen.election_waiters.drain(..) {
+                asker.send(store).unwrap_or_default();
+            }
         }
         let first = *seen.leaders.entry((region, term)).or_insert(store);
         if first == store { Ok(()) } else { Err(format!("{region}, {term}: two leaders, {first} and {store}")) }

@@ -114,10 +114,14 @@ impl FileDamage {
     async fn isolate(&mut self, node: NodeIndex) {
         let others = Vec::from_iter((0..self.cluster.machines.len()).filter(|other| *other != node));
         let links = Vec::from_iter(others.into_iter().flat_map(|other| [(node, other), (other, node)]));
-        links.iter().for_each(|&(from, to)| self.cluster.network().cut(from, to));
+        for &(from, to) in &links {
+            self.cluster.network().cut(from, to);
+        }
         let time = self.rng.random_range(WINDOW);
         self.wait(time).await;
-        links.iter().for_each(|&(from, to)| self.cluster.network().mend(from, to));
+        for &(from, to) in &links {
+            self.cluster.network().mend(from, to);
+        }
     }
 
     async fn supervise(mut self) {

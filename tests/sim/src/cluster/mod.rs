@@ -175,7 +175,9 @@ impl<S: SystemUnderTest> Cluster<S> {
         deliver: impl Fn(S::Incarnation) + Send + Sync + 'static,
     ) {
         let mut trace = Trace::default();
-        messages.iter().for_each(|message| trace.add_bytes(&message.message));
+        for message in &messages {
+            trace.add_bytes(&message.message);
+        }
         let receiver = Arc::downgrade(self);
         self.network().send(from, to, "raft", trace.hash(), move || {
             if let Some(incarnation) = receiver.upgrade().and_then(|cluster| cluster.incarnation(to)) {

@@ -268,7 +268,9 @@ impl FeedWorkload {
             state.load_count
         };
         let mut rows = SortedRunBuilder::default();
-        (0..LOAD_ROWS).for_each(|row| rows.push(&key(LOADED, load * LOAD_ROWS + row), b"loaded"));
+        for row in 0..LOAD_ROWS {
+            rows.push(&key(LOADED, load * LOAD_ROWS + row), b"loaded");
+        }
         client.load_in_background(rows, false).await?;
         let txn = client.begin().await?;
         txn.put(key(DIRECTORY, load), "visible")?;

@@ -32,7 +32,9 @@ const SLOW: Duration = Duration::from_secs(4);
 pub(super) async fn put_sorted(txn: &kv::Txn, keys: Vec<Bytes>, value: &[u8]) -> Result<(), Error> {
     let mut rows = SortedRunBuilder::default();
     let write = SortedWrite { kind: MutationKind::Put, tag: 0, value };
-    keys.iter().for_each(|key| rows.push(key, write.encode(&mut Vec::new())));
+    for key in &keys {
+        rows.push(key, write.encode(&mut Vec::new()));
+    }
     let part = txn.send_sorted(rows.sort()?, txn.start_ts(), kv::LockOrder::Any).await?;
     txn.finish_sorted(&part).await?.rows().try_for_each(|(key, _)| txn.put(key.to_vec(), value.to_vec()))
 }

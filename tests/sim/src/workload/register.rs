@@ -125,7 +125,9 @@ impl Register {
             let happened: Vec<_> = history.iter().filter(|op| !refused(op)).copied().collect();
             world.count("operations judged", happened.len() as u64);
             linearizable::check(&happened).map_err(|reason| {
-                happened.iter().for_each(|op| tracing::trace!(register, ?op, "an operation of a bad history"));
+                for op in &happened {
+                    tracing::trace!(register, ?op, "an operation of a bad history");
+                }
                 format!("register {register}: {reason}")
             })?;
         }

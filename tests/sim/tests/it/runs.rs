@@ -30,7 +30,9 @@ async fn leave_committed_run(fixture: &Fixture) {
     fixture.transfer_leader(&key(0), LEADER).await;
     let client = fixture.client(WRITER).kv().clone();
     let txn = client.begin().await.unwrap();
-    (0..ROWS).for_each(|id| txn.put(key(id), "new").unwrap());
+    for id in 0..ROWS {
+        txn.put(key(id), "new").unwrap();
+    }
     txn.spill().await.unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
     drop(txn);

@@ -26,10 +26,14 @@ async fn a_node_that_is_cut_off_lives_and_is_not_ready() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
     until_readyz_says(node, "ok\n", READY_LIMIT).await;
-    (1..3).for_each(|other| cluster.pause(other));
+    for other in 1..3 {
+        cluster.pause(other);
+    }
     until_readyz_says(node, "503", NOTICED_WITHIN).await;
     node.get("http", "/healthz", &[]).unwrap();
-    (1..3).for_each(|other| cluster.resume(other));
+    for other in 1..3 {
+        cluster.resume(other);
+    }
     until_readyz_says(node, "ok\n", READY_LIMIT).await;
 }
 
@@ -46,7 +50,9 @@ fn every_node_commits_and_names_a_link_that_is_cut() {
 async fn a_dead_founder_neither_holds_up_wait_ready_nor_warns() {
     let mut cluster = Cluster::start_ready(3).await;
     cluster.kill_all(&[0, 1, 2]);
-    (0..2).for_each(|index| cluster.start(index));
+    for index in 0..2 {
+        cluster.start(index);
+    }
     cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).unwrap();
     let log = cluster.nodes()[0].log() + &cluster.nodes()[1].log();
     assert!(

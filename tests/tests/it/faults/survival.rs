@@ -159,7 +159,9 @@ async fn killing_all_loses_nothing_acknowledged() {
     running.progress("writes before the kill", 100, FAIL_OVER_LIMIT).await;
     cluster.kill_all(&[0, 1, 2]);
     let watch = Stopwatch::start();
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     running.progress("writes after the restart", 1, RESTART_LIMIT).await;
     println!("first write {:?} after the restart", watch.elapsed());
     let acknowledged = running.stop().await;
@@ -176,7 +178,9 @@ async fn a_power_failure_of_all_loses_nothing_acknowledged() {
         running.progress("writes before the failure", 100, FAIL_OVER_LIMIT).await;
         let lost = cluster.cut_power(&[0, 1, 2]);
         println!("power failure {round}: {lost} unsynced bytes lost");
-        (0..3).for_each(|node| cluster.start(node));
+        for node in 0..3 {
+            cluster.start(node);
+        }
         running.progress("writes after the restart", 1, RESTART_LIMIT).await;
     }
     let acknowledged = running.stop().await;

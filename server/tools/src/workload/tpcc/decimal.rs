@@ -30,8 +30,12 @@ impl ToSql for Cents {
         let digits = weight + 2;
         let sign = 0;
         let scale = 2;
-        [digits, weight, sign, scale].into_iter().for_each(|field| out.put_u16(field));
-        (0..=weight).rev().for_each(|power| out.put_u16((whole / BASE.pow(power.into()) % BASE) as u16));
+        for field in [digits, weight, sign, scale] {
+            out.put_u16(field);
+        }
+        for power in (0..=weight).rev() {
+            out.put_u16((whole / BASE.pow(power.into()) % BASE) as u16);
+        }
         out.put_u16((self.0 % 100 * CENT) as u16);
         Ok(IsNull::No)
     }

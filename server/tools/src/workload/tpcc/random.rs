@@ -106,7 +106,9 @@ mod tests {
     fn nurand_prefers_numbers_whose_low_bits_are_set() {
         let mut random = Random::new(1, 0);
         let mut counts = [0; 1_000];
-        (0..20_000).for_each(|_| counts[random.nurand(LAST_NAME, 0..=999) as usize] += 1);
+        for _ in 0..20_000 {
+            counts[random.nurand(LAST_NAME, 0..=999) as usize] += 1;
+        }
         // NURand ORs two random numbers, so each of the eight low bits is set with probability 3/4. The higher bits are
         // all zero a quarter of the time. So 255 has a probability of about 0.75^8 / 4, and 256 is very rare.
         assert!((400..630).contains(&counts[255 + LAST_NAME.c as usize]), "{counts:?}");

@@ -38,7 +38,9 @@ fn voters_to_be_are_alive() {
     let raft_checker = RaftInvariantChecker::default();
     let peer = |id, role| Peer { id: proto::PeerId(id), store: StoreId(id), role };
     let peers = [peer(1, PeerRole::Voter), peer(2, PeerRole::DemotingVoter), peer(3, PeerRole::IncomingVoter)];
-    (1..=3).for_each(|store| raft_checker.stirs(StoreId(store), ms(100)));
+    for store in 1..=3 {
+        raft_checker.stirs(StoreId(store), ms(100));
+    }
     let propose = |index, now| raft_checker.proposes_voters((REGION, LogIndex(index), Term(3)), &peers, now, ms(500));
     propose(7, ms(200)).unwrap();
     raft_checker.stirs(StoreId(1), ms(700));
