@@ -77,6 +77,7 @@ pub(crate) fn plan(jobs: &[Job], now: i64, zone: &Zone, max_running: usize) -> V
             None => {}
         }
     }
+
     firings.sort_unstable();
     firings.truncate(max_running.saturating_sub(running));
     firings.into_iter().map(|(fired_at, id)| (id, Action::Fire { fired_at })).chain(others).collect()

@@ -25,6 +25,7 @@ pub(crate) async fn run(tables: &CronTables, settings: &CronSettings, claim: &Cl
     if settings.logs_statement {
         tracing::info!(target: SQL_LOG, job = claim.job, command = claim.command, "a cron job starts");
     }
+
     let (pid, outcome) = match connect(tables, settings, claim) {
         Ok(mut session) => {
             let pid = session.backend().pid;
@@ -45,6 +46,7 @@ pub(crate) async fn run(tables: &CronTables, settings: &CronSettings, claim: &Cl
         }
         Err(error) => (0, Err(error)),
     };
+
     for _ in 0..MAX_FINISH_ATTEMPTS {
         let Err(error) = tables.finish(claim, pid, &outcome).await else { return };
         tracing::warn!(job = claim.job, %error, "the end of a cron job was not recorded");
@@ -60,6 +62,7 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
     if !settings.allows_superusers && tables.node.gateway().is_superuser(&claim.user) {
         return Err(catalog::access::denied("cron.enable_superuser_jobs is off"));
     }
+
     tables.node.connect_local(Startup {
         user: claim.user.clone(),
         database: claim.database.clone(),
@@ -72,6 +75,7 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 /// Fails with 25001 if it leaves a transaction block open, which the end of the session rolls back.
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
     session.simple(command).boxed().await?;
+
     let mut message = String::new();
     let mut rows = None;
     while let Some(step) = session.next().await? {
@@ -86,6 +90,7 @@ async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String>
             _ => {}
         }
     }
+
     if session.status() != TransactionStatus::Idle {
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, "the job did not commit its transaction"));
     }

@@ -127,11 +127,11 @@ impl CronTables {
                 (CLAIM, vec![integer(job), integer(fired_at), integer(now), (pg::oid::BOOL, logs_run.to_string())])
             }
         };
-        Ok(self.query(sql, parameters).await?.pop().and_then(|row| {
-            let [database, user, command, host] = [1, 2, 3, 4].map(|column| text_at(&row, column));
-            let run = integer_at(&row, 0)?;
-            Some(Claim { job, run, database: database?, user: user?, command: command?, host: host? })
-        }))
+
+        let Some(row) = self.query(sql, parameters).await?.pop() else { return Ok(None) };
+        let [database, user, command, host] = [1, 2, 3, 4].map(|column| text_at(&row, column));
+        let claim = |run| Some(Claim { job, run, database: database?, user: user?, command: command?, host: host? });
+        Ok(integer_at(&row, 0).and_then(claim))
     }
 
     /// Renews the lease of a run. Returns false if it has expired, or if the job is inactive or gone.
@@ -171,11 +171,13 @@ async fn execute(session: &mut Session, sql: &str, parameters: Vec<Parameter>) -
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;
     }
+
     let (types, values): (Vec<u32>, Vec<Option<Bytes>>) =
         parameters.into_iter().map(|(type_oid, value)| (type_oid, Some(Bytes::from(value)))).unzip();
     session.parse("", sql, &types).await?;
     session.bind("", "", &[], values, &[]).await?;
     session.execute("", 0, true).await?;
+
     let mut rows = Vec::new();
     while let Some(step) = session.next().await? {
         if let Step::Rows(batch) = step {
@@ -184,6 +186,7 @@ async fn execute(session: &mut Session, sql: &str, parameters: Vec<Parameter>) -
             }
         }
     }
+
     session.sync().boxed().await?;
     Ok(rows)
 }

@@ -66,12 +66,16 @@ pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
             None => vec![Write { sequence, key: key.clone(), old: None, new: Some(note) }],
         });
     }
-    let mut old = change.old_value.clone();
-    let write = |entry: history::Entry| {
-        let old = std::mem::replace(&mut old, entry.value.clone());
-        Write { sequence: entry.sequence, key: key.clone(), old, new: entry.value }
-    };
-    Ok(entries.into_iter().map(write).filter(|write| write.old.is_some() || write.new.is_some()).collect())
+
+    let mut writes = Vec::with_capacity(entries.len());
+    let mut previous = change.old_value.clone();
+    for entry in entries {
+        let old = std::mem::replace(&mut previous, entry.value.clone());
+        if old.is_some() || entry.value.is_some() {
+            writes.push(Write { sequence: entry.sequence, key: key.clone(), old, new: entry.value });
+        }
+    }
+    Ok(writes)
 }
 
 fn write_of(row: decoding_notes::RowWrite) -> Write {
@@ -106,6 +110,7 @@ impl Assembler {
             });
             return Ok(());
         }
+
         let row = |value: Option<Bytes>| value.map(|value| (key.clone(), value));
         let change = RowChange { sequence, old: row(old), new: row(new) };
         let is_half = change.old.is_none() || change.new.is_none();
@@ -115,6 +120,7 @@ impl Assembler {
             events.push(Event::Row(RowChange { sequence, old: half.old.or(change.old), new: half.new.or(change.new) }));
             return Ok(());
         }
+
         self.finish(events);
         if is_half {
             self.pending_update_half = Some(change)

@@ -72,6 +72,7 @@ impl Decoder {
     ) -> SqlResult<Self> {
         let present = last_ts_before_ms(source.client.timestamp().await?.physical_ms());
         let cursor = FeedCursor::new(&source, start.restart_ts().min(present)).await?;
+
         Ok(Decoder {
             encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),
             source,
@@ -118,6 +119,7 @@ impl Decoder {
                     (step, reaches_present)
                 }
             };
+
             for _ in 0..BATCH_WRITES {
                 let until = step.until;
                 match step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) {
@@ -128,6 +130,7 @@ impl Decoder {
                     break;
                 }
             }
+
             self.step = Some((step, reaches_present));
             Ok(self.encoder.take())
         })
@@ -147,6 +150,7 @@ impl Decoder {
                 none.insert(TransactionState { assembler: Assembler::default(), is_wanted, has_own_catalog: false })
             }
         };
+
         let is_last = remaining == 1;
         if transaction.is_wanted {
             transaction.assembler.push(write, &mut self.events)?;
@@ -154,10 +158,12 @@ impl Decoder {
                 transaction.assembler.finish(&mut self.events);
             }
         }
+
         for event in self.events.drain(..) {
             transaction.has_own_catalog |= matches!(event, Event::Definitions(_));
             self.encoder.encode(event)?;
         }
+
         if is_last {
             self.encoder.commit();
             if transaction.has_own_catalog {

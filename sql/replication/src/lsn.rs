@@ -111,12 +111,14 @@ impl LsnAllocator {
         if self.unix_ms != commit_ts.physical_ms() {
             *self = LsnAllocator { unix_ms: commit_ts.physical_ms(), offset: GAP };
         }
+
         let commit = (self.offset + changes).min(RESERVE.max(self.offset + 1));
         self.offset = commit + 1 + if commit < RESERVE { GAP } else { 1 };
         if self.offset >= OFFSETS || !(EPOCH_MS..EPOCH_MS + MAX_MILLISECOND).contains(&self.unix_ms) {
             let message = format!("the commit at timestamp {commit_ts} has no log sequence number");
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Check the nodes' clocks."));
         }
+
         let commit = Lsn::first_in_millisecond(self.unix_ms).0 + commit;
         let first_change = Lsn(commit.saturating_sub(changes));
         Ok(TransactionPositions { first_change, commit: Lsn(commit), end: Lsn(commit + 1) })

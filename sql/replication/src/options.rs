@@ -37,6 +37,7 @@ impl OutputOptions {
             if options[..at].iter().any(|(earlier, _)| earlier == name) {
                 return Err(SqlError::syntax("conflicting or redundant options"));
             }
+
             let value = value.as_deref();
             match name.as_str() {
                 "proto_version" => version = protocol_version(value.unwrap_or_default())?,
@@ -56,7 +57,8 @@ impl OutputOptions {
                 _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
             }
         }
-        let is_missing = |name: &&str| options.iter().all(|(given, _)| given != name);
+
+        let is_missing = |name: &&str| options.iter().all(|(option, _)| option != name);
         if let Some(name) = ["proto_version", "publication_names"].into_iter().find(is_missing) {
             return Err(invalid_option_error(format!("option \"{name}\" missing")));
         }
@@ -69,6 +71,7 @@ impl OutputOptions {
         if parsed.publications.is_empty() {
             return Err(invalid_option_error("option \"publication_names\" missing"));
         }
+
         let features =
             [(streaming, "streaming", STREAMING_VERSION), (two_phase, "two-phase commit", TWO_PHASE_VERSION)];
         if let Some((_, feature, needed)) = features.into_iter().find(|(is_on, _, needed)| *is_on && version < *needed)
@@ -77,7 +80,10 @@ impl OutputOptions {
                 format!("requested proto_version={version} does not support {feature}, need {needed} or higher");
             return Err(invalid_option_error(message));
         }
-        if two_phase { Err(SqlError::unsupported("decoding of two-phase commits")) } else { Ok(parsed) }
+        if two_phase {
+            return Err(SqlError::unsupported("decoding of two-phase commits"));
+        }
+        Ok(parsed)
     }
 }
 

@@ -111,6 +111,7 @@ impl Encoder {
                 self.forget_definitions();
             }
         }
+
         self.stream.transaction.change.0 += 1;
         Ok(())
     }
@@ -161,6 +162,7 @@ impl Encoder {
                 self.stream.push_schema_messages(cached);
             }
         }
+
         if !relation_ids.is_empty() {
             let cascade = if truncation.cascade { TRUNCATE_CASCADE } else { 0 };
             let flags = cascade | if truncation.restart_identity { TRUNCATE_RESTART_IDENTITY } else { 0 };
@@ -172,6 +174,7 @@ impl Encoder {
     fn message(&mut self, message: decoding_notes::Message) -> SqlResult<()> {
         let decoding_notes::Message { transactional, prefix, content } = message;
         self.values.settings.check_name_encoding(&prefix)?;
+
         let lsn = if transactional { self.stream.transaction.change } else { self.stream.transaction.end };
         let message = Message::Message { flags: transactional.into(), lsn: lsn.0, prefix, content };
         if transactional {
@@ -269,6 +272,7 @@ impl MessageStream {
         if std::mem::replace(&mut cached.is_announced, true) || announcements.iter().all(is_known) {
             return;
         }
+
         self.begin_once();
         for announcement in announcements {
             for data in announcement.messages.iter().cloned() {

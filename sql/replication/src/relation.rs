@@ -119,23 +119,29 @@ impl PublishedRelation {
         let is_target =
             |ancestor: &&Table| inclusions.iter().any(|(_, inclusion)| inclusion.published_as.id == ancestor.id);
         let Some(target) = catalog.upwards(table.id).filter(is_target).last() else { return Ok(None) };
+
         // Only the publications that name the topmost table contribute column lists and row filters.
         let deciding = inclusions.iter().filter(|(_, inclusion)| inclusion.published_as.id == target.id);
         let deciding = Vec::from_iter(deciding.map(|(publication, inclusion)| (*publication, inclusion.listed)));
+
         let mut operations = Vec::new();
-        let mut old_columns = vec![false; table.columns.len()];
         for operation in OPERATIONS {
             if inclusions.iter().any(|(publication, _)| publishes(publication, operation)) {
                 operations.push((operation, row_filters(catalog, table, &deciding, operation)?));
             }
         }
+
         // A consumer knows the identity of the table that the messages name, so a partition's own comes second.
         let mut identity = ReplicaIdentity::for_table(target, table);
         if identity.columns.is_empty() {
             identity = ReplicaIdentity::for_table(table, table);
         }
+        let mut old_columns = vec![false; table.columns.len()];
         let filtered = operations.iter().flat_map(|(_, filters)| filters).flat_map(Expression::columns);
-        filtered.chain(identity.columns.iter().copied()).for_each(|at| old_columns[at] = true);
+        for at in filtered.chain(identity.columns.iter().copied()) {
+            old_columns[at] = true;
+        }
+
         let has_rows = operations.iter().any(|(operation, _)| *operation != Operation::Truncate);
         let listed = column_list(target, if has_rows { &deciding[..] } else { &[] })?;
         let sent = |name: &&str| {
@@ -147,10 +153,12 @@ impl PublishedRelation {
             })
         };
         let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
+
         let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));
         let announcements =
             announced.map(|announced_table| build_schema_messages(catalog, announced_table, &listed, settings));
         let announcements = announcements.collect::<SqlResult<_>>()?;
+
         let oid = oids::of(target.id);
         let codec = TableCodec::new(table);
         Ok(Some(PublishedRelation { oid, announcements, operations, codec, columns, identity, old_columns }))
@@ -173,9 +181,11 @@ impl PublishedRelation {
             (_, None) => Operation::Delete,
             _ => Operation::Update,
         };
+
         let Some(filters) = self.filters(operation) else { return Ok(None) };
         let old = self.decode_and_filter_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
         let new = self.decode_and_filter_row(change.new.as_ref(), None, filters)?;
+
         let relation_id = self.oid;
         let identity = &self.identity;
         Ok(Some(match (old, new) {
@@ -209,6 +219,7 @@ impl PublishedRelation {
         let Some((key, value)) = stored else { return Ok(None) };
         let mut row = vec![Datum::Null; self.old_columns.len()];
         self.codec.decode_into(key, StoredValue::Shared(value), wanted_columns, &mut row)?;
+
         for filter in filters {
             if matches!(filter.eval(&row, &*DEFAULT_SETTINGS)?, Datum::Bool(true)) {
                 return Ok(Some(row));
@@ -237,17 +248,17 @@ fn including_publications<'a>(
     table: &Table,
     names: &[String],
 ) -> SqlResult<Vec<(&'a Publication, PublicationMembership<'a>)>> {
-    let mut found = Vec::new();
+    let mut inclusions = Vec::new();
     for (object, publication) in publications_named(catalog, names)? {
         let Some(mut membership) = catalog.inclusion(object, table.id) else { continue };
         if catalog.lists_schema(object.id, &membership.published_as.schema) {
             membership.listed = None;
         }
         if publication.via_root || table.family.partitioned_by.is_none() {
-            found.push((publication, membership));
+            inclusions.push((publication, membership));
         }
     }
-    Ok(found)
+    Ok(inclusions)
 }
 
 /// Compiles the row filters of an operation. There are none if some publication sends all rows.
@@ -301,6 +312,7 @@ fn build_schema_messages(
         let name = settings.check_name_encoding(&column.name)?.to_owned();
         columns.push(ColumnInfo::new(flags, name, pg_type.oid(), column.column_type.type_mod));
     }
+
     messages.push(Message::Relation {
         relation_id: oids::of(table.id),
         namespace: settings.check_name_encoding(&table.schema)?.into(),
@@ -308,6 +320,7 @@ fn build_schema_messages(
         replica_identity: table.replica_identity_letter().as_bytes()[0],
         columns,
     });
+
     let messages = messages.iter().map(|message| pg_walstream::encode_message_to_bytes(message, 1).freeze()).collect();
     Ok(SchemaMessages { table: table.id, version: table.version, messages })
 }
@@ -321,6 +334,7 @@ fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSet
         Some(id) => catalog.object(id).map(|object| &*object.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
         None => oids::namespace_name(row.namespace),
     };
+
     let namespace =
         settings.check_name_encoding(schema.filter(|name| *name != PG_CATALOG).unwrap_or_default())?.to_owned();
     Ok(Message::Type {

@@ -75,6 +75,7 @@ impl WriteSorter {
         if writes.is_empty() {
             return Ok(());
         }
+
         for write in writes {
             self.sort_key.clear();
             self.sort_key.extend_from_slice(&commit.encode());
@@ -87,6 +88,7 @@ impl WriteSorter {
                 }
             })?;
         }
+
         *self.counts.entry(commit).or_default() += writes.len() as u64;
         if self.counts.len() < MAX_COUNTS { Ok(()) } else { self.push_counts() }
     }
@@ -104,12 +106,14 @@ impl WriteSorter {
         if !self.counts.is_empty() {
             self.push_counts()?;
         }
+
         while let Some((sort_key, mut payload)) = self.sorter.read()? {
             let (commit, rest) = sort_key.split_first_chunk::<16>().ok_or_else(damaged)?;
             let Some((sequence, key)) = rest.split_first_chunk::<8>() else {
                 self.remaining += u64::from_le_bytes(payload.try_into().map_err(|_| damaged())?);
                 continue;
             };
+
             let old = split_value(&mut payload).ok_or_else(damaged)?;
             let new = split_value(&mut payload).ok_or_else(damaged)?;
             let mut shared = |bytes: &[u8]| shared_copy(&mut self.buffer, bytes);
@@ -117,6 +121,7 @@ impl WriteSorter {
             let old = old.map(&mut shared);
             let new = new.map(&mut shared);
             let write = Write { sequence: u64::from_be_bytes(*sequence), key, old, new };
+
             let remaining = self.remaining;
             self.remaining = remaining.checked_sub(1).ok_or_else(damaged)?;
             return Ok(Some(SortedWrite { commit: CommitId::decode(*commit), remaining, write }));

@@ -126,6 +126,7 @@ impl DecodingStep {
             step.check_publications(client, cursor, publications).await?;
             step.read_writes(source, cursor, None).await?;
         }
+
         step.read_late_commits(client, cursor).await?;
         Ok(step)
     }
@@ -147,6 +148,7 @@ impl DecodingStep {
         let mut intervals = published_intervals(cursor, &self.versions, self.until);
         let always = unchanged.iter().cloned().chain([decoding_notes::range(source.database)]);
         intervals.entry((cursor.since, self.until)).or_default().extend(always);
+
         for ((since, until), ranges) in intervals {
             let Some(mut scan) = start_feed_scan(&source.client, ranges, since, until.min(self.until), true) else {
                 continue;
@@ -168,6 +170,7 @@ impl DecodingStep {
                 let earlier = self.versions.iter().rfind(|(version, _)| version.commit_ts < commit.commit_ts);
                 !earlier.map_or(&cursor.version, |(_, version)| version).published_storage_ids.contains(&storage_id)
             });
+
             let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
             let since = first.commit_ts.prev();
             let until = last.commit_ts.min(self.until);
@@ -186,6 +189,7 @@ impl DecodingStep {
         if change.commit_ts > self.until {
             return Ok(());
         }
+
         let commit = CommitId::of(change);
         let writes = changes::writes(change)?;
         if let [Write { sequence: decoding_notes::BEFORE_ALL, new: Some(note), .. }] = &writes[..] {
@@ -193,6 +197,7 @@ impl DecodingStep {
                 self.late_commits.entry(storage_id).or_default().insert(commit);
             }
         }
+
         self.writes.push(commit, &writes)?;
         if let Some(middle_ms) = self.volume.add(change) {
             self.until = self.until.min(last_ts_before_ms(middle_ms + 1));
@@ -204,6 +209,7 @@ impl DecodingStep {
         let Some(mut scan) = start_feed_scan(client, vec![past::version_range()], since, self.until, false) else {
             return Ok(());
         };
+
         let mut commits = BTreeMap::<u64, Vec<CommitId>>::new();
         while let Some(page) = scan.next_page().await? {
             for change in &page {
@@ -215,11 +221,13 @@ impl DecodingStep {
                 }
             }
         }
+
         for (unix_ms, mut commits) in commits {
             if self.versions.len() >= MAX_CATALOGS {
                 self.until = last_ts_before_ms(unix_ms);
                 break;
             }
+
             commits.sort_unstable();
             for commit in commits {
                 if past::advance(&client.begin_at(commit.commit_ts), &mut self.latest_catalog.1).await? {
@@ -236,6 +244,7 @@ impl DecodingStep {
     async fn check_publications(&mut self, client: &Client, cursor: &FeedCursor, names: &[String]) -> SqlResult<()> {
         let mut periods = vec![(cursor.since, Arc::clone(&cursor.version))];
         periods.extend(self.versions.iter().map(|(commit, version)| (commit.commit_ts, Arc::clone(version))));
+
         for (at, (since, version)) in periods.iter().enumerate() {
             let Some(error) = publications_named(&version.catalog, names).err() else { continue };
             let until = periods.get(at + 1).map_or(self.until, |(next, _)| next.prev());
@@ -244,7 +253,10 @@ impl DecodingStep {
             while let Some(page) = scan.next_page().await? {
                 if !page.is_empty() {
                     self.until = last_ts_before_ms(since.physical_ms());
-                    return if self.until > cursor.since { Ok(()) } else { Err(error) };
+                    if self.until <= cursor.since {
+                        return Err(error);
+                    }
+                    return Ok(());
                 }
             }
         }
@@ -277,7 +289,10 @@ fn start_feed_scan(
     old_values: bool,
 ) -> Option<ChangeScan> {
     ranges.sort_unstable_by(|left, right| left.start.cmp(&right.start));
-    (since < until && !ranges.is_empty()).then(|| client.changes(FeedOptions { ranges, since, until, old_values }))
+    if since >= until || ranges.is_empty() {
+        return None;
+    }
+    Some(client.changes(FeedOptions { ranges, since, until, old_values }))
 }
 
 /// Returns the key ranges of the published tables, grouped by the interval (exclusive, inclusive) in which they are
@@ -291,6 +306,7 @@ fn published_intervals(
     let mut close = |storage_id: u32, since: Timestamp, until: Timestamp| {
         intervals.entry((since, until)).or_default().push(table_row_range(storage_id));
     };
+
     let mut open =
         BTreeMap::from_iter(cursor.version.published_storage_ids.iter().map(|storage_id| (*storage_id, cursor.since)));
     for (CommitId { commit_ts, .. }, after) in versions {
@@ -305,7 +321,10 @@ fn published_intervals(
             open.entry(*storage_id).or_insert(*commit_ts);
         }
     }
-    open.into_iter().for_each(|(storage_id, since)| close(storage_id, since, until));
+
+    for (storage_id, since) in open {
+        close(storage_id, since, until);
+    }
     intervals
 }
 
@@ -324,7 +343,11 @@ impl StepVolume {
         self.bytes += change.key.len() + change.history.len() + values.sum::<usize>();
         self.changes += 1;
         self.sum_of_ms += u128::from(change.commit_ts.physical_ms());
-        let full = (self.bytes >= SHORTENING_BYTES).then(|| std::mem::take(self))?;
+        if self.bytes < SHORTENING_BYTES {
+            return None;
+        }
+
+        let full = std::mem::take(self);
         Some((full.sum_of_ms / full.changes) as u64)
     }
 }
@@ -352,6 +375,7 @@ mod tests {
             (at(30), version(&[100, 103])),
             (at(40), version(&[100, 101, 103])),
         ]);
+
         let mut read = Vec::new();
         for ((since, until), ranges) in published_intervals(&cursor, &versions, Timestamp(50)) {
             read.extend(ranges.iter().map(|range| (split_prefix(&range.start).unwrap().1, since.0, until.0)));

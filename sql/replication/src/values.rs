@@ -86,6 +86,7 @@ impl ValueWriter {
                 self.text.as_bytes()
             }
         };
+
         let data = if encoding.converts() && !bytes.is_ascii() {
             let oid = if self.is_binary { pg_type.oid() } else { pg::oid::TEXT };
             let mut converted = Vec::new();

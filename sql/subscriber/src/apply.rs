@@ -81,11 +81,12 @@ impl Applier {
                 if self.table_start_lsns.get(&table.id).is_some_and(|first| lsn < *first) {
                     return Ok(None);
                 }
-                let new = self
-                    .table_start_lsns
-                    .contains_key(&table.id)
-                    .then(|| RelationMapping::new(&self.catalog, remote, table));
-                let mapping = new.transpose()?.map(Arc::new);
+
+                let mapping = if self.table_start_lsns.contains_key(&table.id) {
+                    Some(Arc::new(RelationMapping::new(&self.catalog, remote, table)?))
+                } else {
+                    None
+                };
                 self.mappings.insert(remote.id, (Arc::clone(remote), mapping.clone()));
                 mapping
             }
@@ -99,14 +100,16 @@ impl Applier {
         if transactions.first().is_some_and(|first| !first.is_continued) {
             self.missing_rows.0 = 0;
         }
+
         let changes = transactions
             .iter()
             .flat_map(|transaction| transaction.changes.iter().map(move |change| (transaction.commit_lsn, change)));
         let changes = Vec::from_iter(changes);
+
         let mut rest = &changes[..];
         while let Some((lsn, first)) = rest.first() {
             session.guard().block_on(session.gateway().leased_catalog()?.held())??;
-            let done = match first {
+            let applied_count = match first {
                 Change::Row(_) => self.apply_rows(session, rest)?,
                 Change::Truncate { relations, restarts_identity } => {
                     let change = Some(" during message type \"TRUNCATE\"".to_owned());
@@ -114,7 +117,7 @@ impl Applier {
                     truncated.map(|()| 1).map_err(|error| ApplyError { error, change })?
                 }
             };
-            rest = &rest[done..];
+            rest = &rest[applied_count..];
         }
         Ok(())
     }
@@ -123,6 +126,7 @@ impl Applier {
     /// for a table.
     fn apply_rows(&mut self, session: &mut Session, changes: &[(Lsn, &Change)]) -> Result<usize, ApplyError> {
         self.use_catalog(session.snapshot());
+
         let mut rows: Vec<(&RowChange, Option<Arc<RelationMapping>>)> = Vec::new();
         let mut used = BTreeMap::new();
         for (lsn, change) in changes.iter().take(BATCH_CHANGES) {
@@ -132,6 +136,7 @@ impl Applier {
             if is_observed && !used.is_empty() {
                 break;
             }
+
             if let Some(mapping) = &mapping {
                 used.entry((mapping.table.id, row.operation as i16)).or_insert_with(|| (row, Arc::clone(mapping)));
             }
@@ -140,9 +145,11 @@ impl Applier {
                 break;
             }
         }
+
         if used.is_empty() {
             return Ok(rows.len());
         }
+
         let mut locks = Vec::new();
         for (row, mapping) in used.values() {
             self.check_permitted(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
@@ -152,15 +159,17 @@ impl Applier {
         }
         locks.sort_by_key(|(id, _)| *id);
         locks.dedup();
+
         let guard = session.guard();
         let mut access = session.transaction();
         if !guard.block_on(Box::pin(access.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
+
         let mut batch = ApplyBatch::begin(session, &locks)?;
-        let done = batch.apply(&rows)?;
+        let applied_count = batch.apply(&rows)?;
         self.missing_rows.0 += batch.finish()?;
-        Ok(done)
+        Ok(applied_count)
     }
 
     /// Fails if the subscription's owner, or a local publication, does not allow an operation on a table.
@@ -188,6 +197,7 @@ impl Applier {
                 names.push(format!("{only}{}.{}", identifier(&table.schema), identifier(&table.name)));
             }
         }
+
         if names.is_empty() {
             return Ok(());
         }

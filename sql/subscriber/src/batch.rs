@@ -95,6 +95,7 @@ impl ApplyError {
         let identifying = all.filter(|(column, _)| column.is_key() || !has_key);
         let (names, values): (Vec<&str>, Vec<String>) =
             identifying.map(|(column, data)| (&*column.name, format_value(data))).unzip();
+
         let row = format!("The remote row has ({})=({}).", names.join(", "), values.join(", "));
         let detail = error.detail.as_ref().map_or(row.clone(), |detail| format!("{detail}\n{row}"));
         Self::of_table(error.with_detail(detail), change)
@@ -155,11 +156,10 @@ impl<'a> ApplyBatch<'a> {
         session.transaction().admit_write(LABEL, false)?;
         let (mut reader, filling) = guard.block_on(Box::pin(session.transaction().reader()))??;
         guard.block_on(Box::pin(session.transaction().make_readable(locks, &mut reader)))??;
+
         let constraints = session.transaction().constraint_state(LABEL)?;
         let settings = session.view().timed_settings();
         let events = EventQueue::new(&constraints.spill);
-        let tables = BTreeMap::new();
-        let rows = HashMap::new();
         Ok(ApplyBatch {
             session,
             guard,
@@ -168,8 +168,8 @@ impl<'a> ApplyBatch<'a> {
             constraints,
             settings,
             events,
-            tables,
-            locked_rows: rows,
+            tables: BTreeMap::new(),
+            locked_rows: HashMap::new(),
             missing_rows: 0,
         })
     }
@@ -193,8 +193,10 @@ impl<'a> ApplyBatch<'a> {
             }
             count += 1;
         }
+
         self.find_candidates(&mut lock_requests)?;
         self.lock_and_read(&lock_requests)?;
+
         for (change, mapping, destination, write) in writes {
             self.check_keys_if_needed(&destination, &write)?;
             let written = match write {
@@ -212,10 +214,11 @@ impl<'a> ApplyBatch<'a> {
         self.flush()?;
         for table in self.tables.values() {
             let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(table.counts);
-            counts
-                .filter(|(_, rows)| *rows > 0)
-                .for_each(|(counter, rows)| self.reader.wrote(counter, table.destination.table(), rows));
+            for (counter, rows) in counts.filter(|(_, rows)| *rows > 0) {
+                self.reader.wrote(counter, table.destination.table(), rows);
+            }
         }
+
         let ApplyBatch { session, guard, fill_txn: filling, events, missing_rows, .. } = self;
         gateway::thread::block_on(Box::pin(session.transaction().commit_filling(filling)))??;
         guard.block_on(Box::pin(session.run_deferred(LABEL, events)))??;
@@ -268,17 +271,20 @@ impl<'a> ApplyBatch<'a> {
                 named_row[*at] = value
                     .ok_or_else(|| value_not_sent_error(&format!("the value of column \"{name}\" of a new row")))?;
             }
+
             self.fill_defaults(mapping, &mut named_row)?;
             let destination = self.route(mapping, &named_row)?;
             let row = destination.convert(named_row);
             return Ok((destination, ParsedChange::Insert(row)));
         }
+
         let old = change.old.as_deref().map(|tuple| self.parse_tuple(mapping, tuple)).transpose()?;
         let identifying = old.as_ref().unwrap_or(&new);
         for (value, at) in identifying.iter().zip(&mapping.positions) {
             named_row[*at] = value.clone().unwrap_or_default();
         }
         let destination = self.route(mapping, &named_row)?;
+
         let locator = destination.locator.as_ref().map_err(Clone::clone)?;
         let is_left_out = |(value, at): (&Option<Datum>, &usize)| value.is_none() && locator.columns.contains(at);
         // A partition may have a narrower identity than the table under whose name it is published.
@@ -286,6 +292,7 @@ impl<'a> ApplyBatch<'a> {
         if lacks_old_row || identifying.iter().zip(&destination.positions).any(is_left_out) {
             return Err(value_not_sent_error("the old values that identify a row"));
         }
+
         let identity = destination.identity(&destination.convert(named_row), &self.settings)?;
         let write = if change.operation == Operation::Update {
             ParsedChange::Update(identity, new)
@@ -318,6 +325,7 @@ impl<'a> ApplyBatch<'a> {
                 Ok(router.lock().route(oid, values, runtime)?.0)
             })?;
         }
+
         mapping
             .destinations
             .get(&oid)
@@ -357,6 +365,7 @@ impl<'a> ApplyBatch<'a> {
             let table = destination.table();
             let target = &destination.target;
             let txn = self.reader.txn(table.storage_id);
+
             if let Ok(LookupMethod::Index(index)) = destination.locator.as_ref().map(|locator| locator.access) {
                 let keys = Vec::from_iter(candidates.keys().cloned());
                 for (key, entry) in keys.iter().zip(self.guard.block_on(Box::pin(txn.get_many(&keys)))??) {
@@ -365,20 +374,21 @@ impl<'a> ApplyBatch<'a> {
                 }
             } else {
                 let mut scan = txn.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
-                let mut left: usize = candidates.values().map(|(count, _)| count).sum();
-                while left > 0
+                let mut remaining: usize = candidates.values().map(|(count, _)| count).sum();
+                while remaining > 0
                     && let Some(page) = self.guard.block_on(scan.next_page())??
                 {
                     for (key, value) in &page.rows {
                         let identity = destination.identity(&target.codec.decode(key, value)?, &self.settings)?;
-                        let found = identity.and_then(|identity| candidates.get_mut(&identity));
-                        if let Some((_, keys)) = found.filter(|(count, keys)| keys.len() < *count) {
+                        let candidate = identity.and_then(|identity| candidates.get_mut(&identity));
+                        if let Some((_, keys)) = candidate.filter(|(count, keys)| keys.len() < *count) {
                             keys.push(Bytes::copy_from_slice(key));
-                            left -= 1;
+                            remaining -= 1;
                         }
                     }
                 }
             }
+
             let keys = candidates.values().flat_map(|(_, keys)| keys);
             requests.extend(keys.map(|key| (table.id, key.clone(), first_lock_mode(table))));
         }
@@ -395,6 +405,7 @@ impl<'a> ApplyBatch<'a> {
             let mode = Some(*mode).filter(|_| !self.reader.is_unpublished(table.destination.table().storage_id));
             groups.entry(mode).or_default().insert(key, &table.destination);
         }
+
         for (mode, group) in groups {
             let keys = Vec::from_iter(group.keys().copied().cloned());
             let values = match (mode, &self.fill_txn) {
@@ -405,6 +416,7 @@ impl<'a> ApplyBatch<'a> {
                     self.guard.block_on(Box::pin(locking))??.into_iter().map(|row| row.value).collect()
                 }
             };
+
             for ((key, destination), value) in group.into_iter().zip(values) {
                 let row = value.map(|value| destination.target.codec.decode(key, &value)).transpose()?;
                 self.locked_rows.insert(key.clone(), row);
@@ -437,6 +449,7 @@ impl<'a> ApplyBatch<'a> {
         let (Some(identity), Some(table)) = (identity, self.tables.get(&destination.table().id)) else {
             return Ok(None);
         };
+
         let Some((_, keys)) = table.candidates.get(identity) else { return Ok(row(identity)) };
         for (key, row) in keys.iter().filter_map(row) {
             if destination.identity(row, &self.settings)?.as_ref() == Some(identity) {
@@ -453,11 +466,13 @@ impl<'a> ApplyBatch<'a> {
         if pending.is_full() {
             return self.flush();
         }
+
         let (ParsedChange::Update(identity, _) | ParsedChange::Delete(identity)) = write else { return Ok(()) };
         let mut unique = destination.target.indexes.iter().filter(|index| index.descriptor.unique).peekable();
         if pending.is_empty() || unique.peek().is_none() {
             return Ok(());
         }
+
         let Some((key, row)) = self.find_by_identity(destination, identity.as_ref())? else { return Ok(()) };
         let txn = self.reader.txn(destination.table().storage_id);
         let is_written = |index: &table::codec::IndexCodec| {
@@ -483,6 +498,7 @@ impl<'a> ApplyBatch<'a> {
                 [0, ..] => "UPDATE",
                 _ => "INSERT or UPDATE",
             };
+
             self.guard
                 .block_on(Box::pin(table_batch.pending_keys.verify(target, self.reader.txn(table.storage_id), check)))?
                 .map_err(|error| ApplyError::with_context(error, message_type, &table.schema, &table.name))?;
@@ -535,6 +551,7 @@ impl<'a> ApplyBatch<'a> {
         if triggers.is_empty() {
             return Ok(true);
         }
+
         self.check_pending_keys().map_err(|failed| failed.error)?;
         let rows = [
             old.map(|(_, row)| visible_values(table, row)).transpose()?,
@@ -543,6 +560,8 @@ impl<'a> ApplyBatch<'a> {
         let returned = self.session.with_runtime(&all.catalog, HostScope::default(), |_, runtime| {
             fire_for_row(&triggers, rows, true, runtime)
         })?;
+
+        // A trigger may have written any row, so the cached versions are stale.
         self.locked_rows.clear();
         let Some(returned) = returned else { return Ok(false) };
         if let Some((key, old)) = old
@@ -551,6 +570,7 @@ impl<'a> ApplyBatch<'a> {
             let message = "tuple to be updated was already modified by an operation triggered by the current command";
             return Err(SqlError::new(SqlState("27000"), message));
         }
+
         if let Some(new) = new {
             for ((at, column), value) in table.visible().zip(returned) {
                 new[at] = values::datum(value, column.column_type)?;
@@ -567,6 +587,7 @@ impl<'a> ApplyBatch<'a> {
             table,
             change,
         )?;
+
         let Some(all) = &destination.triggers else { return Ok(()) };
         let (operation, old, new) = match change {
             constraint::RowChange::Insert(new) => (Operation::Insert, None, Some(new)),
@@ -575,12 +596,14 @@ impl<'a> ApplyBatch<'a> {
                 (Operation::Delete, Some(old), None)
             }
         };
+
         let values = |row: Option<&[Datum]>| row.map(|row| visible_values(table, row)).transpose();
         let rows = [values(old)?, values(new)?];
         for trigger in all.of(operation, Timing::AfterRow) {
-            if self.session.with_runtime(&all.catalog, HostScope::default(), |_, runtime| {
+            let fires = self.session.with_runtime(&all.catalog, HostScope::default(), |_, runtime| {
                 applies(&trigger, &rows, true, runtime)
-            })? {
+            })?;
+            if fires {
                 let deferral = match trigger.deferrable() {
                     Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
                     Some(_) => Deferral::Immediate,
@@ -628,6 +651,7 @@ impl<'a> ApplyBatch<'a> {
         if !self.fire_before(destination, Operation::Insert, None, Some(&mut row))? {
             return Ok(());
         }
+
         self.compute_generated(destination, &mut row)?;
         let target = &destination.target;
         let table = destination.table();
@@ -635,6 +659,7 @@ impl<'a> ApplyBatch<'a> {
             let ids = self.session.gateway().row_ids();
             row[at] = Datum::Int8(ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)?);
         }
+
         target.check_row(&row, &SessionEvaluator::new(self.session))?;
         let reserved = table.primary_key.as_ref().map(|_| target.codec.key(&row)).transpose()?;
         if let Some(key) = &reserved
@@ -642,6 +667,7 @@ impl<'a> ApplyBatch<'a> {
         {
             return Err(target.duplicate(&row));
         }
+
         let key = self.with_row_writer(destination, 0, |writer| writer.insert(&row, reserved.as_slice()))?;
         self.queue_events(destination, constraint::RowChange::Insert(&row))?;
         self.cache_row(destination, key, row)
@@ -669,6 +695,7 @@ impl<'a> ApplyBatch<'a> {
         values: Vec<Option<Datum>>,
     ) -> SqlResult<()> {
         let Some((old_key, old)) = self.old_row(destination, identity)? else { return Ok(()) };
+
         let target = &destination.target;
         let mut row = old.clone();
         for (value, at) in values.into_iter().zip(&destination.positions) {
@@ -676,6 +703,7 @@ impl<'a> ApplyBatch<'a> {
                 row[*at] = value;
             }
         }
+
         if mapping.router.is_some() && !target.is_within_bound(&row, &SessionEvaluator::new(self.session))? {
             let named_row =
                 Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
@@ -683,11 +711,13 @@ impl<'a> ApplyBatch<'a> {
             self.delete_locked_row(destination, old_key, &old, true)?;
             return self.insert(&other, other.convert(named_row));
         }
+
         if !self.fire_before(destination, Operation::Update, Some((&old_key, &old)), Some(&mut row))? {
             return Ok(());
         }
         self.compute_generated(destination, &mut row)?;
         target.check_row(&row, &SessionEvaluator::new(self.session))?;
+
         let key = target.codec.key(&row)?;
         let change = Change { old_key, old, row };
         if !destination.table().family.referrers.is_empty() && target.changes_key(&change) {
@@ -699,6 +729,7 @@ impl<'a> ApplyBatch<'a> {
             }
             self.locked_rows.insert(change.old_key.clone(), None);
         }
+
         self.with_row_writer(destination, 1, |writer| {
             let version = writer.begin_update(&change)?;
             let recorded = writer.finish_update(version, &change.row)?;
@@ -724,6 +755,7 @@ impl<'a> ApplyBatch<'a> {
         if !self.fire_before(destination, Operation::Delete, Some((&key, old)), None)? {
             return Ok(());
         }
+
         self.upgrade_row_lock(destination, &key)?;
         self.with_row_writer(destination, 2, |writer| writer.delete(&key, old, moves))?;
         self.locked_rows.insert(key, None);

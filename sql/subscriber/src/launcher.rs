@@ -128,10 +128,10 @@ impl SubscriptionLauncher {
 }
 
 fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
-    let mut all = Vec::new();
+    let mut enabled = Vec::new();
     for database in subscription::databases(&gateway.known_catalog()) {
         let catalog = gateway.known_database(database.id);
-        all.extend(catalog.subscriptions().filter(|(_, subscription)| subscription.enabled).map(|(object, _)| {
+        enabled.extend(catalog.subscriptions().filter(|(_, subscription)| subscription.enabled).map(|(object, _)| {
             EnabledSubscription {
                 database: database.clone(),
                 object: Arc::clone(object),
@@ -139,7 +139,7 @@ fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
             }
         }));
     }
-    all
+    enabled
 }
 
 /// Returns a subscription's origin and its former holder, if no session holds it and no pause is due.
@@ -170,6 +170,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
     let EnabledSubscription { database, object, owner } = assignment;
     let gateway = node.gateway();
     let Some((origin, former)) = find_free_origin(gateway, object).await? else { return Ok(None) };
+
     let startup = Startup {
         user: gateway.known_catalog().roles().name_of(*owner),
         database: database.name.clone(),
@@ -182,6 +183,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;
     }
+
     let cancel = session.cancel_token();
     let (end, ended) = oneshot::channel::<()>();
     let worker = Worker::new(session, Arc::clone(object));

@@ -106,6 +106,7 @@ pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item =
     if missing.is_empty() {
         return Ok(positions);
     }
+
     let schema = &table.schema;
     let name = &table.name;
     let plural = if missing.len() == 1 { "" } else { "s" };
@@ -125,6 +126,7 @@ pub(crate) fn check_privileges(
     if catalog.is_superuser() {
         return Ok(());
     }
+
     let privileges: &[acl::Privileges] = match operation {
         Operation::Insert => &[acl::INSERT],
         Operation::Update => &[acl::SELECT, acl::UPDATE],
@@ -134,6 +136,7 @@ pub(crate) fn check_privileges(
     if privileges.iter().any(|privilege| catalog.check(&Securable::table(table), *privilege).is_err()) {
         return Err(denied(format!("permission denied for table {}", table.name)));
     }
+
     if catalog.has_row_security(table, catalog.user()) {
         let user = catalog.roles().name_of(catalog.user());
         let name = &table.name;
@@ -148,6 +151,7 @@ impl RelationMapping {
     /// Maps a remote table to the local `table`. Fails with 55000 if that lacks a column.
     pub fn new(catalog: &CatalogSnapshot, remote: &RemoteRelation, table: &Table) -> SqlResult<Self> {
         let positions = positions(table, remote.columns.iter().map(|column| &*column.name))?;
+
         let mut members = catalog.with_partitions(table.id);
         members.retain(|member| member.family.partitioned_by.is_none());
         let is_partitioned = table.family.partitioned_by.is_some();
@@ -158,6 +162,7 @@ impl RelationMapping {
             let destination = Destination::new(member, remote, table, &positions, triggers)?;
             destinations.insert(oids::of(member.id), Arc::new(destination));
         }
+
         let defaults = defaults(catalog, table, &positions)?;
         let is_observed = defaults.iter().any(|(_, default)| default.sees_writes())
             || destinations.values().any(|candidate| {
@@ -203,12 +208,14 @@ impl Destination {
         table.check_collator_versions()?;
         let positions = named_positions.iter().map(|at| table.place_of(&named_table.columns[*at].name));
         let positions = positions.collect::<SqlResult<Vec<_>>>()?;
+
         let mut generated = Vec::new();
         for (at, column) in table.visible() {
             if let Some(text) = &column.generated {
                 generated.push((at, Expression::assigned(text, table, column)?));
             }
         }
+
         let target = Target::of(table);
         Ok(Destination {
             layout: named_table.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
@@ -269,6 +276,7 @@ impl RowLookup {
     fn new(target: &Target, remote: &RemoteRelation, positions: &[usize]) -> SqlResult<Self> {
         let table = &target.table;
         let RemoteRelation { schema, name, .. } = remote;
+
         let sent = remote.columns.iter().zip(positions).filter(|(column, _)| column.is_key()).map(|(_, at)| *at);
         let sent = Vec::from_iter(sent);
         let primary = table.primary_key.as_ref().map(|_| (oids::primary_index(table), table.key.clone()));
@@ -282,6 +290,7 @@ impl RowLookup {
             };
             return Ok(RowLookup { access, columns: columns.clone() });
         }
+
         match (remote.has_full_identity, keys.is_empty()) {
             (true, _) => Ok(RowLookup { access: LookupMethod::Scan, columns: sent }),
             (false, true) => Err(prerequisite_error(format!(
@@ -301,6 +310,7 @@ impl RowTriggers {
     fn new(catalog: &Arc<dyn Catalog>, table: &Table, positions: &[usize]) -> SqlResult<Option<Self>> {
         let updated = table.visible().enumerate().filter(|(_, (at, _))| positions.contains(at));
         let updated = Vec::from_iter(updated.map(|(visible, _)| visible));
+
         let mut all = Vec::new();
         for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
             let event = Event { relation: oids::of(table.id), operation, updated: updated.clone() };
@@ -309,7 +319,11 @@ impl RowTriggers {
                 all.extend(enabled.map(|trigger| (operation, trigger)));
             }
         }
-        Ok((!all.is_empty()).then(|| RowTriggers { catalog: Arc::clone(catalog), by_operation: all }))
+
+        if all.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(RowTriggers { catalog: Arc::clone(catalog), by_operation: all }))
     }
 
     /// Returns the triggers of an operation in the order in which they fire.

@@ -30,6 +30,7 @@ impl Worker {
             self.activity.copied_table = id;
             let copied = self.copy_table(publisher, &table).await;
             self.activity.copied_table = 0;
+
             match copied {
                 Ok(()) => {}
                 Err(error) if is_transient(&error) => return Err(error),
@@ -49,11 +50,13 @@ impl Worker {
     async fn copy_table(&mut self, publisher: &mut Publisher, table: &Table) -> SqlResult<()> {
         self.set_states(&[TableState::new(table.id, TablePhase::Copying, 0)]).await?;
         self.report(|_| {}).await?;
+
         // The time makes the name differ from that of a slot whose lost connection the publisher has not noticed yet.
         let slot = format!("{}_sync_{}", origin_name(self.object.id), self.session.gateway().now_us());
         let begun = publisher.begin_copy(&slot, &table.schema, &table.name, &self.parameters.publications);
         let copy = interruptible(&self.cancel, begun).await?;
         mapping::positions(table, copy.columns.iter().map(String::as_str))?;
+
         let columns =
             if copy.columns.is_empty() { String::new() } else { format!("({})", list(&copy.columns, identifier)) };
         let sql = format!("COPY {}.{} {columns} FROM STDIN", identifier(&table.schema), identifier(&table.name));
@@ -61,17 +64,21 @@ impl Worker {
         if !matches!(self.session.next().await?, Some(Step::CopyIn(_))) {
             return Err(SqlError::internal("COPY FROM has not begun"));
         }
+
         while let Some(rows) = interruptible(&self.cancel, publisher.connection.receive()).await? {
             self.session.copy_data(rows.concat().into()).await?;
         }
         interruptible(&self.cancel, publisher.end_copy(&slot)).await?;
+
         self.check_current()?;
-        let copied = TableState::new(table.id, TablePhase::Copied, copy.lsn.0);
-        state::update_tables(&self.session.transaction().txn().await?, self.object.id, &[copied]).await?;
+        // The state is written in the transaction of the COPY, so that it commits together with the rows.
+        let copied_state = TableState::new(table.id, TablePhase::Copied, copy.lsn.0);
+        state::update_tables(&self.session.transaction().txn().await?, self.object.id, &[copied_state]).await?;
         self.session.copy_done().await?;
         while self.session.next().await?.is_some() {}
         self.session.take_notices();
-        self.tables.insert(table.id, copied);
+
+        self.tables.insert(table.id, copied_state);
         tracing::info!(subscription = self.object.name, table = table.name, "the first copy of a table is complete");
         Ok(())
     }

@@ -104,9 +104,11 @@ impl Worker {
         let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
             return;
         };
+
         self.session.transaction().set_worker_origin(Some(origin.clone()));
         tracing::info!(subscription = self.object.name, "the worker of a subscription has started");
         let result = self.replicate(&origin, Lsn(progress.remote_lsn)).boxed().await;
+
         self.session.abort();
         self.activity.pid = 0;
         let reported = match result {
@@ -116,6 +118,7 @@ impl Worker {
         if let Err(error) = reported.and(origin.release(&client, holder).await) {
             tracing::info!(subscription = self.object.name, %error, "the end of a worker was not recorded");
         }
+
         self.session.transaction().set_worker_origin(None);
         self.session.close().await;
     }
@@ -136,17 +139,21 @@ impl Worker {
         let states = state::tables(&txn, self.object.id).await?;
         let earlier = state::report(&txn, self.object.id).await?;
         drop(txn);
+
         self.tables = states.into_iter().map(|state| (state.table, state)).collect();
         self.activity = Activity { pid: self.session.backend().pid, copied_table: 0, sent_us: 0, ..earlier.activity };
         self.activity.position = start.0;
+
         origin.check_timeline(self.session.gateway().client()).await?;
         let mut publisher = self.connect().await?;
         self.report(|report| _ = report.failure.take_if(|failure| failure.is_transient)).await?;
+
         let began = self.now();
         let has_all = self.copy_tables(&mut publisher).await?;
         let retry_at = (!has_all).then(|| self.now() + COPY_RETRY_PAUSE.max(self.now().since(began)));
         let copied = self.tables.values().filter(|state| !state.awaits_copy());
         self.applier = Applier::new(copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect());
+
         let slot = self.parameters.slot_name.clone().unwrap_or_default();
         let sender_pid = interruptible(&self.cancel, publisher.replace_sender(&slot, self.activity.sender_pid)).await?;
         interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters)).await?;
@@ -163,35 +170,40 @@ impl Worker {
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
         let mut last_received = self.now();
-        let mut answered = self.now();
+        let mut last_reply = self.now();
         self.last_report = (last_received, 0);
+
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
             let received = self.receive(publisher, &mut stream).await;
             let transactions = stream.take();
             let is_silent = received == Ok(false);
             if !is_silent {
-                (self.activity.sent_us, self.activity.received_us) = (stream.sent_us, self.session.gateway().now_us());
+                self.activity.sent_us = stream.sent_us;
+                self.activity.received_us = self.session.gateway().now_us();
             }
+
             // The transactions that have arrived before an error are applied, so that the next stream starts at it.
             self.apply(&transactions).await?;
             received?;
             self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction());
+
             let now = self.now();
-            last_received = if is_silent { last_received } else { now };
+            if !is_silent {
+                last_received = now;
+            }
             if now.since(last_received) > SILENCE_LIMIT {
                 let message = "terminating logical replication worker due to timeout";
                 return Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).into());
             }
+
             let has_moved = std::mem::replace(&mut self.activity.position, stream.position.0) != stream.position.0;
-            if std::mem::take(&mut stream.wants_reply)
-                || has_moved
-                || is_silent
-                || now.since(answered) > REPORT_INTERVAL
-            {
+            let wants_reply = std::mem::take(&mut stream.wants_reply);
+            if wants_reply || has_moved || is_silent || now.since(last_reply) > REPORT_INTERVAL {
                 let update = status_update(stream.position, self.session.gateway().now_us(), is_silent);
                 interruptible(&self.cancel, publisher.connection.send(update)).await?;
-                answered = now;
+                last_reply = now;
             }
+
             if !self.session.has_open_transaction() {
                 self.mark_ready_tables().await?;
                 self.session.take_notices();
@@ -212,6 +224,7 @@ impl Worker {
             messages = interruptible(&self.cancel, publisher.connection.receive()) => messages?,
             () = pause => return Ok(false),
         };
+
         loop {
             let ended = || SqlError::new(SqlState::CONNECTION_FAILURE, "data stream from publisher has ended");
             messages.ok_or_else(ended)?.into_iter().try_for_each(|message| stream.push(message))?;
@@ -237,6 +250,7 @@ impl Worker {
         let mut rest = transactions;
         while !rest.is_empty() {
             thread::enter().await?;
+
             let count = self.group_size(rest);
             let mut groups: Vec<Range<usize>> = Vec::from_iter(std::iter::once(0..count));
             while let Some(group) = groups.pop() {
@@ -248,6 +262,7 @@ impl Worker {
                 let middle = group.start + group.len() / 2;
                 groups.extend([middle..group.end, group.start..middle]);
             }
+
             rest = &rest[count..];
         }
         Ok(())
@@ -264,10 +279,12 @@ impl Worker {
         let Some(last) = group.last() else { return Ok(()) };
         self.session.begin_statement(LABEL)?;
         self.session.transaction().begin_block()?;
+
         let skip_lsn = Lsn(self.parameters.skip_lsn);
         if last.commit_lsn != skip_lsn {
             self.applier.apply(&mut self.session, group)?;
         }
+
         let Some(end_lsn) = last.end_lsn else { return Ok(()) };
         if skip_lsn != Lsn::default() {
             let subscription = &self.object.name;
@@ -275,6 +292,7 @@ impl Worker {
             tracing::warn!(subscription, %skip_lsn, %found, is_skipped = found == skip_lsn, "the LSN to skip is cleared");
             self.alter(SubscriptionAction::Skip(None), false).await?;
         }
+
         self.commit(end_lsn).await?;
         self.applier.count_committed();
         Ok(())
@@ -287,6 +305,7 @@ impl Worker {
         if is_transient(&error) {
             return error.into();
         }
+
         let origin = origin_name(self.object.id);
         let change = change.unwrap_or_default();
         let context = format!(
@@ -361,6 +380,7 @@ impl Worker {
                 "rows to be updated or deleted were not found"
             );
         }
+
         self.last_report = (self.now(), activity.position);
         let update = |report: &mut Report| {
             report.activity = activity;
@@ -386,6 +406,7 @@ impl Worker {
             is_transient: is_transient(&error),
             version: self.object.version,
         };
+
         let subscription = &self.object.name;
         let Failure { sqlstate, detail, context, .. } = &failure;
         if failure.is_transient {
@@ -400,12 +421,18 @@ impl Worker {
                 "a subscription has failed"
             )
         }
+
         let disables = self.parameters.disable_on_error && !failure.is_transient;
         self.report(|report| {
-            *(if is_of_copy { &mut report.copy_errors } else { &mut report.apply_errors }) += 1;
+            if is_of_copy {
+                report.copy_errors += 1;
+            } else {
+                report.apply_errors += 1;
+            }
             report.failure = Some(failure);
         })
         .await?;
+
         if disables {
             self.alter(SubscriptionAction::Enable(false), true).await?;
             tracing::warn!(subscription = self.object.name, "a subscription has been disabled because of an error");

@@ -66,6 +66,7 @@ pub(crate) fn row_key(
         text::format(datum, column_type, settings, &mut out);
         Bytes::from(out)
     };
+
     if !has_hidden_key(table) {
         return Ok(table.key.iter().map(|at| format(&row[*at], table.columns[*at].column_type)).collect());
     }
@@ -89,11 +90,13 @@ fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize
             .unwrap_or_default();
         (format!("{}{cast} OPERATOR({}.=)", quoted(&table.columns[*at].name), quoted(schema)), oid)
     };
+
     let (comparisons, types): (Vec<String>, Vec<u32>) = if has_hidden_key(table) {
         (vec!["ctid =".to_owned()], vec![pg::oid::TID])
     } else {
         table.key.iter().map(comparison).unzip()
     };
+
     let of_row = |row: usize| {
         let parts = comparisons.iter().zip(row * types.len() + 1..);
         Vec::from_iter(parts.map(|(comparison, number)| format!("{comparison} ${number}"))).join(" AND ")
@@ -104,6 +107,7 @@ fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize
 /// Deletes those of the rows that are still expired. An error concerns the whole table, such as a missing privilege.
 pub(crate) async fn run(node: Arc<SqlNode>, policy: Arc<TtlPolicy>, keys: Vec<RowKey>) -> SqlResult<DeletionOutcome> {
     thread::enter().await?;
+
     let startup = Startup {
         user: node.gateway().known_catalog().roles().name_of(policy.owner),
         database: policy.database.name.clone(),
@@ -112,6 +116,7 @@ pub(crate) async fn run(node: Arc<SqlNode>, policy: Arc<TtlPolicy>, keys: Vec<Ro
     };
     let catalog = Arc::clone(node.gateway().leased_catalog()?);
     let mut session = Session::new(node, catalog, &startup, policy.owner, policy.database.clone())?;
+
     let outcome = run_transaction(&mut session, &policy, keys).boxed().await;
     session.close().await;
     outcome
@@ -121,6 +126,7 @@ async fn run_transaction(session: &mut Session, policy: &TtlPolicy, keys: Vec<Ro
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;
     }
+
     let name = format!("{}.{}", quoted(&policy.table.schema), quoted(&policy.table.name));
     run_command(session, "BEGIN").await?;
     let lock_result = run_command(session, &format!("LOCK TABLE ONLY {name} IN ROW EXCLUSIVE MODE")).await;
@@ -130,6 +136,7 @@ async fn run_transaction(session: &mut Session, policy: &TtlPolicy, keys: Vec<Ro
         return Ok(DeletionOutcome::PolicyChanged);
     }
     lock_result?;
+
     let (has_key, types) = key_condition(&catalog, &policy.table, keys.len());
     session.parse("", &format!("DELETE FROM ONLY {name} WHERE ({has_key}) AND {}", policy.condition), &types).await?;
     Ok(delete_and_commit(session, keys).await.map_or_else(DeletionOutcome::Failed, DeletionOutcome::Deleted))

@@ -31,7 +31,10 @@ pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy) -> Sq
         let policy = TtlPolicy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
         match process_page(node, job, &policy, start).await {
-            Ok(next) => (position, retries) = (next, 0),
+            Ok(next) => {
+                position = next;
+                retries = 0;
+            }
             Err(error) if retries == MAX_RETRIES => return Err(error),
             Err(error) => {
                 retries += 1;
@@ -48,6 +51,7 @@ async fn refusal_reason(gateway: &Gateway, policy: &TtlPolicy) -> SqlResult<Opti
     if policy.owner != policy.expression_owner {
         return Ok(Some("the partition and the table with the expiration expression have different owners"));
     }
+
     // A subscriber lags. It could delete a row whose life the publisher has extended, and would then skip that update.
     let catalog = gateway.known_database(policy.database.id);
     let subscriptions = Vec::from_iter(catalog.subscriptions().map(|(object, _)| object.id));
@@ -72,9 +76,11 @@ async fn process_page(
         job.skip_after(reason);
         return Ok(None);
     }
+
     let clock = &node.gateway().config().clock;
     let scan = scan_page(Arc::clone(node.gateway()), Arc::clone(policy), start.clone());
     let (keys, next) = job.batch(thread::drive(scan.boxed())).await?;
+
     let mut batches = Vec::from_iter(keys.chunks(policy.delete_batch_size as usize).rev());
     while let Some(batch) = batches.pop() {
         let began = clock.now();
@@ -106,6 +112,7 @@ async fn scan_page(
     let mut range = table.rows();
     range.start = start;
     let mut scan = txn.scan(ScanOptions { range, limit, on_demand: true, ..ScanOptions::default() });
+
     let rows = loop {
         match scan.next_page().await? {
             Some(page) if page.rows.is_empty() => {}
@@ -113,12 +120,14 @@ async fn scan_page(
             None => return Ok((Vec::new(), None)),
         }
     };
+
     // The expression may be deep or slow, so it needs a session's thread.
     thread::enter().await?;
     let catalog = gateway.known_database(policy.database.id);
     let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
     let settings = FormatSettings { now_us: gateway.now_us().cast_signed(), ..FormatSettings::default() };
     let codec = TableCodec::new(table);
+
     let mut keys = Vec::new();
     for (key, value) in &rows {
         let row = codec.decode(key, value)?;

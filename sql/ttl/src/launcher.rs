@@ -126,15 +126,17 @@ impl TtlLauncher {
 
 /// Returns a schedule for each table that has a policy, by table id. The waits in `old` go on.
 fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: Instant) -> BTreeMap<u32, JobSchedule> {
-    let all = gateway.known_catalog();
+    let all_databases = gateway.known_catalog();
+    let definers = Vec::from_iter(all_databases.tables().filter(|table| table.ttl_expression().is_some()));
+
     let mut schedules = BTreeMap::new();
-    let definers = Vec::from_iter(all.tables().filter(|table| table.ttl_expression().is_some()));
-    for database in all.databases() {
+    for database in all_databases.databases() {
         for definer in definers.iter().filter(|table| database::own(database.id, &table.schema).is_some()) {
             let catalog = gateway.known_database(database.id);
             for table in catalog.with_partitions(definer.id) {
                 let Some(policy) = TtlPolicy::of(&catalog, &database, table.id) else { continue };
-                let (since, max_wait) = old.get(&table.id).map_or((now, MAX_FIRST_WAIT), |of| (of.since, of.max_wait));
+                let (since, max_wait) =
+                    old.get(&table.id).map_or((now, MAX_FIRST_WAIT), |schedule| (schedule.since, schedule.max_wait));
                 schedules.insert(table.id, JobSchedule { policy, since, max_wait });
             }
         }

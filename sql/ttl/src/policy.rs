@@ -38,16 +38,19 @@ impl TtlPolicy {
     pub fn of(catalog: &CatalogSnapshot, database: &Database, id: u32) -> Option<Arc<TtlPolicy>> {
         let table = catalog.by_id(id).filter(|table| table.family.partitioned_by.is_none())?;
         let (definer, expression) = catalog.upwards(id).find_map(|table| Some((table, table.ttl_expression()?)))?;
+
         let parameter = |name: &str| {
             let mut pairs = catalog.upwards(id).flat_map(|table| table.annotations(AnnotationKind::Parameters, WHOLE));
             pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
         };
         let number = |name: &str| Some(parameter(name)?.parse::<f64>().ok()?.round() as u32);
+
         // DDL has checked that the value is a boolean, which may be abbreviated.
         let is_true = |value: &str| value.starts_with(['t', 'T', 'y', 'Y', '1']) || value.eq_ignore_ascii_case("on");
         if parameter(ttl::PAUSE).is_some_and(is_true) || catalog.is_detach_pending(id) {
             return None;
         }
+
         let interval_ms = parameter(ttl::JOB_INTERVAL).and_then(setting_units::duration);
         let rate = number(ttl::DELETE_RATE_LIMIT).filter(|rate| *rate > 0);
         let delete_batch_size = number(ttl::DELETE_BATCH_SIZE).unwrap_or(DEFAULT_DELETE_BATCH_SIZE);

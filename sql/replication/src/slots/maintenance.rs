@@ -38,22 +38,24 @@ async fn maintain_slots_once(client: &Client, catalog: &CatalogSnapshot) -> SqlR
     if points.is_empty() {
         return Ok(());
     }
+
     let now = client.timestamp().await?;
     let slots = purge(client, catalog).await?;
     let limits = limits(client, catalog.roles()).await?;
+
     for slot in &slots {
         if slot.invalidated_ms != 0 {
             continue;
         }
-        let held_ms =
-            points.iter().find(|point| point.service == slot.safe_point_name()).map(|point| Timestamp(point.ts));
-        let held_ms = held_ms.map_or(0, Timestamp::physical_ms);
+        let point = points.iter().find(|point| point.service == slot.safe_point_name());
+        let safe_point_ms = point.map_or(0, |point| Timestamp(point.ts).physical_ms());
         if slot.is_lost(now, limits) {
             update(client, &slot.name, move |slot, now| slot.invalidate_if_lost(now, limits)).await?;
-        } else if held_ms + PAUSE.as_millis() as u64 <= slot.start().restart_ts().physical_ms() {
+        } else if safe_point_ms + PAUSE.as_millis() as u64 <= slot.start().restart_ts().physical_ms() {
             advance_safe_point(client, slot).await?;
         }
     }
+
     for point in &points {
         let unused_since_ms = match slots.iter().find(|slot| slot.safe_point_name() == point.service) {
             Some(slot) if slot.invalidated_ms == 0 => continue,
@@ -88,9 +90,10 @@ async fn advance_safe_point(client: &Client, slot: &Slot) -> SqlResult<()> {
 pub async fn purge(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<Slot>> {
     let txn = client.begin().await?;
     let slots = read_all(&txn).await?;
-    let mut others = Vec::new();
     let has_temporary = slots.iter().any(|slot| slot.is_temporary);
     let sessions = if has_temporary { SessionList::fetch(client).await? } else { SessionList::new(client, Vec::new()) };
+
+    let mut others = Vec::new();
     for slot in slots {
         let is_abandoned = slot.is_temporary && holder_liveness(&slot, &sessions).await?.is_gone();
         // A database that `catalog` lacks may also be newer than `catalog`.

@@ -162,6 +162,7 @@ pub async fn update(
         if slot == before {
             return Ok(Some(slot));
         }
+
         txn.put(record::key(name), slot.to_record())?;
         if try_commit(&txn).await? {
             if slot.invalidated_ms != before.invalidated_ms {
@@ -188,7 +189,9 @@ async fn remove_safe_point(client: &Client, slot: &Slot) {
 
 /// Stores a new slot. Fails with 42710 if its name is taken, and with 53400 if there are [`MAX_SLOTS`].
 pub async fn create(client: &Client, slot: &Slot) -> SqlResult<()> {
+    // The safe point comes first, so that garbage collection cannot pass a slot that exists.
     set_safe_point(client, slot).await?;
+
     for _ in 0..ATTEMPTS {
         let txn = client.begin().await?;
         let slots = read_all(&txn).await?;
@@ -198,15 +201,18 @@ pub async fn create(client: &Client, slot: &Slot) -> SqlResult<()> {
                 let message = format!("replication slot \"{}\" already exists", slot.name);
                 Some(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
             }
-            None => (slots.len() >= MAX_SLOTS).then(|| {
+            None if slots.len() >= MAX_SLOTS => Some(
                 SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "all replication slots are in use")
-                    .with_hint(format!("A cluster has at most {MAX_SLOTS} slots. Drop one."))
-            }),
+                    .with_hint(format!("A cluster has at most {MAX_SLOTS} slots. Drop one.")),
+            ),
+            None => None,
         };
         if let Some(refusal) = refusal {
             remove_safe_point(client, slot).await;
             return Err(refusal);
         }
+
+        // Every creation writes this key, so that two of them conflict and cannot exceed the limit together.
         txn.put(record::creation_key(), Vec::<u8>::new())?;
         txn.put(record::key(&slot.name), slot.to_record())?;
         if try_commit(&txn).await? {
@@ -229,6 +235,8 @@ pub async fn remove(client: &Client, slot: &Slot) -> SqlResult<bool> {
                 continue;
             }
         }
+
+        // The safe point goes last, so that a slot that still exists keeps its changes.
         remove_safe_point(client, slot).await;
         return Ok(true);
     }

@@ -165,6 +165,7 @@ impl Slot {
         let Some(other) = self.idle_selection.as_ref().filter(|other| has_skipped && *other != selection) else {
             return Ok(());
         };
+
         let end = Lsn(self.idle_until);
         let publications = other.publications.join(", ");
         let message = format!("cannot read from logical replication slot \"{}\" with other options", self.name);
@@ -229,11 +230,13 @@ mod tests {
         let mut slot = Slot { confirmed: Lsn::at(ts(0)).0, ..Slot::default() };
         let no_limit = SlotLimits { keep_time: None, timeline_start: Timestamp::ZERO };
         let limit = SlotLimits { keep_time: Some(Duration::from_secs(1)), ..no_limit };
+
         assert!(slot.is_lost(ts(0), SlotLimits { timeline_start: ts(0), ..no_limit }));
         assert!(slot.restart_lsn() < slot.start());
         assert!(
             !slot.is_lost(ts(1_000), limit) && slot.is_lost(ts(1_002), limit) && !slot.is_lost(ts(9_000), no_limit)
         );
+
         slot.idle_until = Lsn::at(ts(500)).0;
         slot.invalidate_if_lost(ts(1_002), limit);
         assert_eq!(slot.invalidated_ms, 0);

@@ -88,6 +88,7 @@ pub async fn create(txn: &Txn, name: &str) -> SqlResult<Origin> {
     if name.len() > MAX_NAME_BYTES {
         return Err(exceeded("replication origin name is too long"));
     }
+
     let newest = lock_definitions(txn).await?;
     let origins = all(&newest).await?;
     if origins.iter().any(|origin| origin.name == name) {
@@ -95,9 +96,11 @@ pub async fn create(txn: &Txn, name: &str) -> SqlResult<Origin> {
         return Err(SqlError::new(SqlState::UNIQUE_VIOLATION, message)
             .with_row_detail(format!("Key (roname)=({name}) already exists."), Redaction::SUPERUSERS_ONLY));
     }
+
     let id = (1..=MAX_ID).find(|id| origins.get(*id as usize - 1).is_none_or(|origin| origin.id != *id));
     let id = id.ok_or_else(|| exceeded("could not find free replication origin ID"))?;
     let origin = Origin { id, name: name.to_owned(), incarnation: newest.read_ts().await?.0 };
+
     records::lock::<Origin>(txn, &origin.key(DEFINITIONS)).await?;
     records::put(txn, origin.key(DEFINITIONS), &origin)?;
     Ok(origin)
@@ -175,6 +178,7 @@ impl Origin {
             change(&mut progress);
             Ok(Some(progress))
         };
+
         records::update(client, self.key(PROGRESS), replace).await?;
         Ok(progress)
     }
@@ -192,6 +196,7 @@ impl Origin {
             let message = format!("replication origin \"{}\" was taken over by another session", self.name);
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
         }
+
         if remote.0 > progress.remote_lsn {
             progress.remote_lsn = remote.0;
             progress.local_lsn = Lsn::at(txn.start_ts()).0;

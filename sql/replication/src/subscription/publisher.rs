@@ -131,10 +131,12 @@ impl Publisher {
             "SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {PUBLISHED_TABLES} WHERE t.pubname IN ({names})"
         );
         let tables = self.query(&sql, description).await?;
+
         let sql = "SELECT i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i \
             JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE c.relispartition";
         let partitions = self.query(sql, description).await?;
         let parents = BTreeMap::from_iter(partitions.iter().map(|row| (field_text(row, 0), field_text(row, 1))));
+
         let listed = BTreeMap::from_iter(tables.iter().map(|row| (field_text(row, 0), row)));
         let has_listed_ancestor = |oid: &str| {
             let ancestors = std::iter::successors(parents.get(oid), |oid| parents.get(**oid));
@@ -168,6 +170,7 @@ impl Publisher {
         self.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ", &description).await?;
         let sql = format!("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'use')", identifier(slot));
         let lsn: Lsn = self.query(&sql, &description).await?.first().map_or("", |row| field_text(row, 1)).parse()?;
+
         let sql = format!(
             "SELECT t.pubname, t.rowfilter, c.relkind, a.attname, a.attgenerated FROM {PUBLISHED_TABLES} \
              LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attname = ANY (t.attnames) \
@@ -177,6 +180,7 @@ impl Publisher {
             list(publications, quote_literal)
         );
         let rows = self.query(&sql, &description).await?;
+
         let has_generated_columns = self.connection.server_version() >= GENERATED_COLUMNS_VERSION;
         let (sql, columns) = copy_statement(schema, name, &rows, has_generated_columns)?;
         self.query(&sql, &description).await?;
@@ -200,6 +204,7 @@ impl Publisher {
         if let Err(error) = self.connection.query(&sql).await {
             tracing::info!(slot, former_pid, %error, "the former sender of a subscription was not terminated");
         }
+
         let rows = self.query("SELECT pg_catalog.pg_backend_pid()", "start WAL streaming").await?;
         Ok(rows.first().and_then(|row| field_text(row, 0).parse().ok()).unwrap_or(0))
     }
@@ -233,8 +238,11 @@ fn copy_statement(
     for row in rows {
         let (_, columns) = publications.entry(field_text(row, 0)).or_insert((field_text(row, 1), Vec::new()));
         let is_sent = !field_text(row, 3).is_empty() && (has_generated_columns || field_text(row, 4).is_empty());
-        columns.extend(is_sent.then(|| field_text(row, 3).to_owned()));
+        if is_sent {
+            columns.push(field_text(row, 3).to_owned());
+        }
     }
+
     let Some((_, columns)) = publications.values().next() else {
         let message = format!("table \"{schema}.{name}\" not found on publisher");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
@@ -244,16 +252,19 @@ fn copy_statement(
             format!("cannot use different column lists for table \"{schema}.{name}\" in different publications");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+
     let filters = Vec::from_iter(publications.values().map(|(filter, _)| *filter));
     let condition = if filters.contains(&"") { String::new() } else { format!(" WHERE ({})", filters.join(") OR (")) };
     let is_partitioned = rows.iter().any(|row| field_text(row, 2) == "p");
     let is_plain = !is_partitioned && !columns.is_empty() && rows.iter().all(|row| field_text(row, 4).is_empty());
+
     let table = format!("{}.{}", identifier(schema), identifier(name));
     let names = list(columns, identifier);
     let sql = if is_plain && condition.is_empty() {
         format!("COPY {table} ({names}) TO STDOUT")
     } else {
-        format!("COPY (SELECT {names} FROM {}{table}{condition}) TO STDOUT", if is_partitioned { "" } else { "ONLY " })
+        let only = if is_partitioned { "" } else { "ONLY " };
+        format!("COPY (SELECT {names} FROM {only}{table}{condition}) TO STDOUT")
     };
     Ok((sql, columns.clone()))
 }

@@ -155,6 +155,7 @@ pub async fn set_tables(txn: &Txn, subscription: u32, table_ids: &[u32], phase: 
         BTreeSet::from_iter(tables(&txn.at_fresh_snapshot(), subscription).await?.iter().map(|state| state.table));
     let table_ids = BTreeSet::from_iter(table_ids.iter().copied());
     let changed = Vec::from_iter(stored_ids.symmetric_difference(&table_ids).copied());
+
     let keys = Vec::from_iter(changed.iter().map(|table| table_key(subscription, *table)));
     records::lock_all::<TableState>(txn, &keys).await?;
     for (table, key) in changed.into_iter().zip(keys) {

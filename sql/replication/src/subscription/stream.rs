@@ -157,9 +157,9 @@ impl Stream {
                 let commit_lsn = Lsn(final_lsn);
                 let commit_us = unix_us(timestamp);
                 let changes = Vec::new();
-                let begun =
+                let transaction =
                     RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
-                self.open_txn = Some((begun, ITEM_BYTES));
+                self.open_txn = Some((transaction, ITEM_BYTES));
                 return Ok(());
             }
             Message::Commit { commit_lsn, end_lsn, .. } => {
@@ -195,6 +195,7 @@ impl Stream {
             },
             _ => return Err(protocol_violation("a message that is not expected here")),
         };
+
         let (open, open_bytes) =
             self.open_txn.as_mut().ok_or_else(|| protocol_violation("a change outside of a transaction"))?;
         let values: usize =
@@ -277,6 +278,7 @@ mod tests {
             replica_identity: b'd',
             columns: vec![ColumnInfo::new(1, "a".into(), 25, -1)],
         };
+
         send(&mut stream, &LogicalReplicationMessage::Begin { final_lsn: 50, timestamp: 0, xid: 3 }).unwrap();
         send(&mut stream, &relation).unwrap();
         stream
