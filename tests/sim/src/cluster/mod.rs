@@ -175,7 +175,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         deliver: impl Fn(S::Incarnation) + Send + Sync + 'static,
     ) {
         let mut trace = Trace::default();
-        for message in &messages {
+        for message in messages {
             trace.add_bytes(&message.message);
         }
         let receiver = Arc::downgrade(self);
