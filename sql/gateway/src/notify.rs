@@ -152,9 +152,8 @@ impl Channels {
         self.schedule_deletion(first, last);
         if !self.state.lock().listeners.is_empty() {
             let mut last_delivered = self.last_delivered.subscribe();
-            let delivered = last_delivered
-                .wait_for(|last_delivered| last_delivered.is_none_or(|last_delivered| last_delivered >= last))
-                .map(|_| ());
+            let delivered =
+                last_delivered.wait_for(|position| position.is_none_or(|number| number >= last)).map(|_| ());
             select(std::pin::pin!(delivered), self.config.clock.sleep(OWN_PATIENCE)).await;
         }
     }

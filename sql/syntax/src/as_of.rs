@@ -89,7 +89,8 @@ impl AsOfTime {
             let ms = u64::try_from(-i128::from(micros)).ok()?.div_ceil(1_000);
             Some(Timestamp::new(now.physical_ms().checked_sub(ms)?, 0))
         };
-        let (text, at) = match self {
+
+        let (text, timestamp) = match self {
             AsOfTime::Interval(text) => (text, interval_micros(text).and_then(ago)),
             AsOfTime::Number(text) => (text, cluster_timestamp(text)),
             AsOfTime::Nearby => {
@@ -99,21 +100,23 @@ impl AsOfTime {
                 (text, interval_micros(text).and_then(ago))
             }
             AsOfTime::Text(text) => match cluster_timestamp(text.trim()) {
-                Some(at) => (text, Some(at)),
+                Some(timestamp) => (text, Some(timestamp)),
                 None => {
-                    let at = text::parse_plain(&Text::from(&**text), PgType::TimestampTz, settings)?;
-                    let micros = if let Datum::TimestampTz(micros) = at { micros } else { 0 };
+                    let timestamp = text::parse_plain(&Text::from(&**text), PgType::TimestampTz, settings)?;
+                    let micros = if let Datum::TimestampTz(micros) = timestamp { micros } else { 0 };
                     let ms = u64::try_from(micros / 1_000).ok().filter(|ms| *ms < 1 << MS_BITS);
                     (text, ms.map(|ms| Timestamp::new(ms, 0)))
                 }
             },
         };
-        let at = at.filter(|at| *at != Timestamp::ZERO).ok_or_else(|| invalid_time(text))?;
-        if at > now {
+
+        let timestamp =
+            timestamp.filter(|timestamp| *timestamp != Timestamp::ZERO).ok_or_else(|| invalid_time(text))?;
+        if timestamp > now {
             let message = format!("AS OF SYSTEM TIME: \"{text}\" lies in the future");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        Ok(at)
+        Ok(timestamp)
     }
 }
 
@@ -127,8 +130,13 @@ const MS_BITS: u32 = u64::BITS - proto::timestamp::LOGICAL_BITS;
 /// Parses a cluster timestamp such as `1767225600000.7`.
 fn cluster_timestamp(text: &str) -> Option<Timestamp> {
     let (ms, logical) = text.split_once('.').unwrap_or((text, "0"));
-    let digits =
-        |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse::<u64>().ok()).flatten();
+    let digits = |text: &str| {
+        if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        text.parse::<u64>().ok()
+    };
+
     let ms = digits(ms)?;
     let logical = digits(logical)?;
     (ms < 1 << MS_BITS && logical < 1 << proto::timestamp::LOGICAL_BITS).then(|| Timestamp::new(ms, logical))
@@ -145,26 +153,29 @@ fn interval_micros(text: &str) -> Option<i64> {
         (&["h", "hour", "hours"], 3_600_000_000),
         (&["d", "day", "days"], 86_400_000_000),
     ];
+
     let mut rest = text.trim();
     let mut sign = 1_i64;
     let mut sum = 0_i64;
-    let mut any = false;
+    let mut has_part = false;
     while !rest.is_empty() {
         if let Some(behind) = rest.strip_prefix(['-', '+']) {
             sign = if rest.starts_with('-') { -1 } else { 1 };
             rest = behind.trim_start();
         }
+
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let number: i64 = rest[..digits].parse().ok()?;
         let unit = rest[digits..].trim_start();
         let end = unit.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(unit.len());
         let name = unit[..end].to_ascii_lowercase();
         let (_, micros) = UNITS.iter().find(|(names, _)| names.contains(&name.as_str()))?;
+
         sum = sum.checked_add(sign.checked_mul(number)?.checked_mul(*micros)?)?;
         rest = unit[end..].trim_start();
-        any = true;
+        has_part = true;
     }
-    any.then_some(sum)
+    has_part.then_some(sum)
 }
 
 #[cfg(test)]
@@ -195,6 +206,7 @@ mod tests {
         );
         assert!(matches!(parse_one("SELECT system AS of FROM t"), Ok(Command::Sql(..))));
         assert_eq!(as_of_time("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), AsOfTime::Nearby);
+
         for wrong in [
             "SELECT 1 AS OF SYSTEM TIME follower_read_timestamp",
             "SELECT 1 AS OF SYSTEM TIME",
@@ -212,6 +224,7 @@ mod tests {
     fn times_of_the_past_are_understood_and_others_refused() {
         let ms = |text| resolved(text).unwrap().physical_ms();
         assert_eq!(ms("-10s"), 1_767_225_590_000);
+
         let now = Timestamp::new(1_767_225_600_000, 5);
         let settings = FormatSettings::default();
         assert_eq!(AsOfTime::Nearby.resolve(now, &settings).unwrap().physical_ms(), 1_767_225_597_000);
@@ -220,6 +233,7 @@ mod tests {
         assert_eq!(ms("-1500us"), 1_767_225_599_998);
         assert_eq!(ms("2025-12-31 23:59:59+00"), 1_767_225_599_000);
         assert_eq!(resolved("1767225600000.4").unwrap(), Timestamp::new(1_767_225_600_000, 4));
+
         for wrong in
             ["+10s", "10 s ago", "-10", "-10 parsecs", "-99999999999 days", "0", "1767225600000.6", "2027-01-01", "-"]
         {

@@ -84,11 +84,12 @@ pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResul
 }
 
 /// Converts the options of EXPLAIN. Also returns whether GENERIC_PLAN is on.
-fn explain_options(given: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
-    let last = |name: &str| given.iter().rfind(|option| option.name == name);
+fn explain_options(raw_options: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
+    let last = |name: &str| raw_options.iter().rfind(|option| option.name == name);
     let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), RawCopyOption::boolean);
     let analyze = is_on("analyze", false)?;
-    given.iter().try_for_each(|option| check_option(option, analyze))?;
+    raw_options.iter().try_for_each(|option| check_option(option, analyze))?;
+
     let options = Options {
         analyze,
         verbose: is_on("verbose", false)?,
@@ -98,6 +99,7 @@ fn explain_options(given: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
         settings: is_on("settings", false)?,
         format: last("format").map_or(Ok(Format::Text), format_option)?,
     };
+
     let is_generic = is_on("generic_plan", false)?;
     if is_generic && analyze {
         let message = "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together";

@@ -32,20 +32,25 @@ fn parse_grant_or_revoke(parser: &mut Parser<'_>) -> Result<RoleStatement, Parse
     let grants = parser.expect_one_of_keywords(&[Keyword::GRANT, Keyword::REVOKE])? == Keyword::GRANT;
     let privileges = parser.parse_comma_separated(|parser| {
         let privilege = parser.expect_one_of_keywords(&[Keyword::SELECT, Keyword::UPDATE, Keyword::ALL])?;
-        let _ = privilege == Keyword::ALL && parser.parse_keyword(Keyword::PRIVILEGES);
+        if privilege == Keyword::ALL {
+            let _ = parser.parse_keyword(Keyword::PRIVILEGES);
+        }
         Ok(privilege)
     })?;
-    let has = |privilege| privileges.contains(&privilege) || privileges.contains(&Keyword::ALL);
+
     parser.expect_keyword(Keyword::ON)?;
     let kind = parser.parse_identifier()?;
     if kind.quote_style.is_some() || folded(&kind) != "namespace" {
         return Err(ParserError::ParserError("expected NAMESPACE".to_owned()));
     }
     let namespaces = parser.parse_comma_separated(|parser| Ok(folded(&parser.parse_identifier()?)))?;
+
     parser.expect_keyword(if grants { Keyword::TO } else { Keyword::FROM })?;
     let roles = parser.parse_comma_separated(parse_grantee)?;
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF)?;
+
+    let has = |privilege| privileges.contains(&privilege) || privileges.contains(&Keyword::ALL);
     let select = has(Keyword::SELECT);
     let update = has(Keyword::UPDATE);
     Ok(RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles })

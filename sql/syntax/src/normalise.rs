@@ -97,6 +97,7 @@ pub fn shape(sql: &str) -> Option<Shape> {
     if sql.len() > MAX_SHAPE_BYTES {
         return None;
     }
+
     let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
     let mut shape = Shape { text: String::with_capacity(sql.len()), literals: Vec::new() };
     let mut copied = 0;
@@ -107,6 +108,7 @@ pub fn shape(sql: &str) -> Option<Shape> {
         if shape.literals.len() == MAX_LITERALS {
             return None;
         }
+
         shape.text.push_str(&sql[copied..token.start]);
         shape.text.push('?');
         copied = token.end;
@@ -133,6 +135,7 @@ pub fn with_parameters(sql: &str) -> String {
             _ => break,
         }
     }
+
     let mut text = String::with_capacity(sql.len());
     let mut copied = 0;
     for (number, literal) in (number + 1..).zip(literals) {
@@ -165,6 +168,7 @@ impl Scanner<'_> {
         if start == self.bytes.len() {
             return Some(None);
         }
+
         let byte = self.bytes[start];
         let literal = match byte {
             b'\'' => {
@@ -234,6 +238,7 @@ impl Scanner<'_> {
             self.position += 1;
             self.skip_while(|byte| byte.is_ascii_digit());
         }
+
         if matches!(self.peek(0), b'e' | b'E') {
             let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
             if self.peek(1 + sign).is_ascii_digit() {
@@ -242,6 +247,7 @@ impl Scanner<'_> {
                 self.skip_while(|byte| byte.is_ascii_digit());
             }
         }
+
         if is_word_byte(self.peek(0)) {
             self.skip_while(is_word_byte);
             return None;
@@ -279,10 +285,11 @@ impl Scanner<'_> {
         if tag.get(1).is_some_and(u8::is_ascii_digit) || self.peek(0) != b'$' {
             return Some(());
         }
+
         self.position += 1;
         let quote = &self.bytes[start..self.position];
-        let found = self.bytes[self.position..].windows(quote.len()).position(|window| window == quote)?;
-        self.position += found + quote.len();
+        let length = self.bytes[self.position..].windows(quote.len()).position(|window| window == quote)?;
+        self.position += length + quote.len();
         Some(())
     }
 
@@ -291,6 +298,7 @@ impl Scanner<'_> {
     fn skip_word(&mut self) -> Option<()> {
         let start = self.position;
         self.skip_while(is_word_byte);
+
         let prefix = &self.bytes[start..self.position];
         let escapes = prefix.eq_ignore_ascii_case(b"e");
         if self.peek(0) == b'\'' && (escapes || [b"b", b"x", b"n"].iter().any(|p| prefix.eq_ignore_ascii_case(*p))) {

@@ -169,6 +169,7 @@ mod tests {
     fn a_statement_is_read_only_by_the_parsers_that_it_needs() {
         parse_one("BEGIN").unwrap();
         assert_eq!(["begin", " Commit"].map(parse_counts), [(0, 0); 2]);
+
         let by_grammar_alone = "end and chain; begin deferrable; execute p(1); abort; savepoint s; \
             rollback to s; set transaction snapshot 'x'; set a.b = 1; set search_path = system; show all; discard all; \
             listen c; close all; fetch c; copy t to stdout; vacuum; reindex table t; load 'plpgsql'; call p(); \
@@ -176,15 +177,18 @@ mod tests {
         for sql in by_grammar_alone.split("; ") {
             assert_eq!(parse_counts(sql), (0, 1), "{sql}");
         }
+
         for sql in ["select 1", "(select 1)", "select f(a) from t", "select 1 into t"] {
             assert_eq!(parse_counts(sql), (0, 1), "{sql}");
         }
         for sql in ["select * from t where k in (1, $1)", "update t set a = -a", "insert into t values (now())"] {
             assert_eq!(parse_counts(sql), (1, 1), "{sql}");
         }
+
         assert_eq!(parse_counts(&format!("insert into t values (1){}", ", (1)".repeat(20_000))), (0, 1));
         assert_eq!(parse_counts(&format!("select * from t where a{}", " and b".repeat(100))), (0, 1));
         assert_eq!(parse_counts("begin as of system time '-1s'"), (0, 2));
+
         // The statement within another is read once more, so that its locations refer to its own text.
         for sql in ["explain select 1", "prepare p as select 1", "declare c cursor for select 1"] {
             assert_eq!(parse_counts(sql), (0, 2), "{sql}");
@@ -211,12 +215,14 @@ mod tests {
         assert!(error.message.starts_with("syntax error at or near"), "{}", error.message);
         assert!(error.position.is_some());
         assert_eq!(parse_one("select (").unwrap_err().message, "syntax error at end of input");
+
         let deep = format!("select {}1{}", "(".repeat(10_000), ")".repeat(10_000));
         assert_eq!(parse_one(&deep).unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
         let long = format!("select 1{}", " + 1".repeat(100_000));
         assert_eq!(parse_one(&long).unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
         let long = format!("select 1{}", "::int8".repeat(100_000));
         assert_eq!(parse_one(&long).unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
+
         assert!(matches!(parse_one(" -- nothing").unwrap(), Command::Empty));
         assert!(matches!(parse_one("abort").unwrap(), Command::Control(_)));
         assert!(parse_one("prepare transaction as select 1").is_ok());

@@ -96,6 +96,7 @@ impl TokenCursor<'_> {
                 }
             }
         }
+
         let on_locked = if self.consume_keyword("NOWAIT") {
             OnLocked::Refuse
         } else if self.consume_keywords(&["SKIP", "LOCKED"]) {
@@ -157,12 +158,14 @@ mod tests {
             let of = of.iter().map(|name| Ident::new(*name)).collect();
             RowLockClause { mode, of, on_locked }
         };
-        let found = clauses("SELECT * FROM t WHERE a = 'for update' FOR NO KEY UPDATE OF t, u NOWAIT LIMIT 3");
-        assert_eq!(found, [clause(RowLockMode::NoKeyUpdate, &["t", "u"], OnLocked::Refuse)]);
-        let found = clauses("select a from t limit 1 for key share skip locked for update of u");
+        let actual = clauses("SELECT * FROM t WHERE a = 'for update' FOR NO KEY UPDATE OF t, u NOWAIT LIMIT 3");
+        assert_eq!(actual, [clause(RowLockMode::NoKeyUpdate, &["t", "u"], OnLocked::Refuse)]);
+
+        let actual = clauses("select a from t limit 1 for key share skip locked for update of u");
         let expected =
             [clause(RowLockMode::KeyShare, &[], OnLocked::Skip), clause(RowLockMode::Update, &["u"], OnLocked::Wait)];
-        assert_eq!(found, expected);
+        assert_eq!(actual, expected);
+
         assert!(parse_one("SELECT 1 FROM t FOR UPDATE OF").is_err());
         assert!(parse_one("UPDATE t SET a = 1 FOR UPDATE").is_err());
     }

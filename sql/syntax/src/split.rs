@@ -10,6 +10,7 @@ pub fn split(sql: &str) -> Vec<&str> {
     let mut parentheses = 0u32;
     let mut blocks = 0u32;
     let mut word_before = "";
+
     while at < bytes.len() {
         match bytes[at] {
             b';' if parentheses == 0 && blocks == 0 => {
@@ -37,6 +38,7 @@ pub fn split(sql: &str) -> Vec<&str> {
         }
         at = token_end(bytes, at);
     }
+
     push_unless_blank(&sql[start..], &mut statements);
     statements
 }
@@ -71,10 +73,11 @@ pub(crate) fn skip_blank(sql: &str) -> &str {
 /// Returns the end of the token at `at`. Only tokens that can hide a semicolon are skipped whole: quotes, comments and
 /// dollar quotes.
 fn token_end(bytes: &[u8], at: usize) -> usize {
-    let find = |from: usize, what: &[u8]| {
-        let found = bytes.get(from..).and_then(|rest| rest.windows(what.len()).position(|window| window == what));
-        found.map_or(bytes.len(), |found| from + found + what.len())
+    let find = |from: usize, needle: &[u8]| {
+        let offset = bytes.get(from..).and_then(|rest| rest.windows(needle.len()).position(|window| window == needle));
+        offset.map_or(bytes.len(), |offset| from + offset + needle.len())
     };
+
     match bytes[at] {
         b'\'' => {
             let escapes = at > 0 && matches!(bytes[at - 1], b'e' | b'E') && (at < 2 || !is_word_byte(bytes[at - 2]));
@@ -144,6 +147,7 @@ mod tests {
         assert_eq!(split("select 'it''s;' where a=$1;x").len(), 2);
         assert_eq!(split("select 'open; ").len(), 1);
         assert_eq!(skip_blank(" /* x */ -- y\n z"), "z");
+
         assert_eq!(
             split("create rule r as on insert to t do (a; b); c"),
             ["create rule r as on insert to t do (a; b)", " c"]

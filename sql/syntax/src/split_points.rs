@@ -145,6 +145,7 @@ fn parse_alter_target(sql: &str) -> Result<Target, ParserError> {
     if !table {
         parser.expect_keyword(Keyword::INDEX)?;
     }
+
     let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
     let name = parser.parse_object_name(false)?;
     expect_end(&mut parser)?;
@@ -154,6 +155,7 @@ fn parse_alter_target(sql: &str) -> Result<Target, ParserError> {
 fn parse_split_points(clause: &str) -> Result<SplitPoints, ParserError> {
     let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(clause)?;
     parser.next_token();
+
     let borders = if parser.parse_keyword(Keyword::AT) {
         parser.expect_keyword(Keyword::VALUES)?;
         let row = |p: &mut Parser<'_>| p.parse_parenthesized(|p| p.parse_comma_separated(Parser::parse_expr));
@@ -166,6 +168,7 @@ fn parse_split_points(clause: &str) -> Result<SplitPoints, ParserError> {
         }
         SplitPoints::Into { regions, between: parse_between(&mut parser)? }
     };
+
     expect_end(&mut parser)?;
     Ok(borders)
 }
@@ -186,16 +189,18 @@ fn syntax_error(error: ParserError, sql: &str) -> SqlError {
         ParserError::RecursionLimitExceeded => return SqlError::too_complex(),
         ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
     };
-    let (what, place) = text.rsplit_once(" at Line: ").unwrap_or((&text, ""));
+
+    let (message, place) = text.rsplit_once(" at Line: ").unwrap_or((&text, ""));
     let position = error_position(place, sql);
-    let error = match what.rsplit_once("found: ") {
+    let error = match message.rsplit_once("found: ") {
         Some((expected, "EOF")) => {
             SqlError::syntax("syntax error at end of input").with_detail(expected.trim_end_matches(", ").to_owned())
         }
         Some((expected, found)) => SqlError::syntax(format!("syntax error at or near \"{found}\""))
             .with_detail(expected.trim_end_matches(", ").to_owned()),
-        None => SqlError::syntax(format!("syntax error: {what}")),
+        None => SqlError::syntax(format!("syntax error: {message}")),
     };
+
     match position {
         Some(position) => error.with_position(position),
         None => error,
@@ -225,14 +230,17 @@ mod tests {
         let split = one("ALTER TABLE IF EXISTS s.t SPLIT AT VALUES (1), (-2, 'x')");
         assert!(matches!(&split.target, Target::Table { name, if_exists: true } if name.to_string() == "s.t"));
         assert!(matches!(&split.borders, SplitPoints::Values(rows) if rows.len() == 2 && rows[1].len() == 2));
+
         let split = one("alter index t_pkey split at values (1);");
         assert!(matches!(split.target, Target::Index { if_exists: false, .. }));
+
         let split = one("CREATE TABLE t (split int PRIMARY KEY) SPLIT INTO 8 REGIONS BETWEEN 0 AND 10 + 5");
         assert!(matches!(split.target, Target::Create(_)));
         let SplitPoints::Into { regions: 8, between: Some(between) } = split.borders else { panic!("no range") };
         let (low, high) = *between;
         assert_eq!((low.to_string(), high.to_string()), ("0".into(), "10 + 5".into()));
         assert!(matches!(one("ALTER TABLE t SPLIT INTO 4").borders, SplitPoints::Into { regions: 4, between: None }));
+
         for other in ["CREATE TABLE split (at int)", "ALTER TABLE split ADD COLUMN at int", "SELECT 'split at' AS x"] {
             assert!(parse(other, "postgres").expect("it parses").is_none(), "{other}");
         }

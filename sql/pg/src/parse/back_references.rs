@@ -45,6 +45,7 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
     let mut groups = Vec::<CaptureGroup>::new();
     let mut outer = Vec::new();
     let mut open = OpenGroup::default();
+
     while let Some(first) = rest.split_off_first() {
         // The position in `groups` of the first group inside this atom, and the group to which the atom refers.
         let mut inside = groups.len();
@@ -53,9 +54,14 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
             b'(' => {
                 let captures = !rest.starts_with(b"?");
                 let is_lookaround = matches!(rest, [b'?', b'=' | b'!' | b'<', ..]);
-                rest = if captures { rest } else { rest.get(2..).unwrap_or_default() };
+                if !captures {
+                    rest = rest.get(2..).unwrap_or_default();
+                }
+
                 let inner = OpenGroup { earlier_groups: inside, captures, is_lookaround, ..OpenGroup::default() };
-                groups.extend(captures.then(CaptureGroup::default));
+                if captures {
+                    groups.push(CaptureGroup::default());
+                }
                 outer.push(std::mem::replace(&mut open, inner));
                 continue;
             }
@@ -63,7 +69,10 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
                 open.can_be_empty |= !std::mem::take(&mut open.needs_character);
                 open.has_alternatives |= *first == b'|';
                 let inner = &mut groups[open.earlier_groups + usize::from(open.captures)..];
-                inner.iter_mut().for_each(|group| group.is_in_alternative |= open.has_alternatives);
+                for group in inner {
+                    group.is_in_alternative |= open.has_alternatives;
+                }
+
                 let Some(around) = outer.pop_if(|_| *first == b')') else { continue };
                 let closed = std::mem::replace(&mut open, around);
                 inside = closed.earlier_groups;
@@ -85,6 +94,7 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
             }
             other => b"^$".contains(other),
         };
+
         let (is_optional, is_unbounded) = take_quantifier(&mut rest);
         if let Some(group) = referenced
             && (group.can_be_empty && (group.is_repeated || group.is_in_alternative)
@@ -92,6 +102,7 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
         {
             return true;
         }
+
         for group in &mut groups[inside..] {
             group.is_optional |= is_optional;
             group.is_repeated |= is_unbounded;
@@ -113,6 +124,7 @@ fn take_quantifier(rest: &mut &[u8]) -> (bool, bool) {
         }
         _ => return (false, false),
     };
+
     *rest = text[length..].strip_prefix(b"?").unwrap_or(&text[length..]);
     limits
 }

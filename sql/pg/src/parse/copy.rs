@@ -99,6 +99,7 @@ impl Copy {
             )),
             None => None,
         };
+
         Ok(Copy {
             table,
             columns: names(&copy.attlist),
@@ -119,9 +120,10 @@ fn query_and_where_text(text: &str, copy: &CopyStmt) -> Result<((String, usize),
     let open = character(b'(');
     let close = character(b')');
     let mut depth = 0usize;
-    let mut begun = None;
+    let mut query_start = None;
     let mut query = (String::new(), 0);
     let mut condition = None;
+
     loop {
         let token = lexer.next_token()?;
         let kind = Some(token.kind);
@@ -129,11 +131,15 @@ fn query_and_where_text(text: &str, copy: &CopyStmt) -> Result<((String, usize),
             break;
         } else if kind == open {
             depth += 1;
-            begun = begun.or(Some(token.end));
+            query_start = query_start.or(Some(token.end));
         } else if kind == close {
             depth = depth.saturating_sub(1);
-            if let (0, Some(begun), true) = (depth, begun, copy.relation.is_none() && query.0.is_empty()) {
-                query = (text[begun..token.start].to_owned(), text[..begun].chars().count());
+            if let Some(query_start) = query_start
+                && depth == 0
+                && copy.relation.is_none()
+                && query.0.is_empty()
+            {
+                query = (text[query_start..token.start].to_owned(), text[..query_start].chars().count());
             }
         } else if token.kind == token::WHERE && depth == 0 && copy.whereClause.is_some() {
             condition = Some(text[token.end..].trim_end().trim_end_matches(';').to_owned());
@@ -167,6 +173,7 @@ pub fn read_option(node: &Node) -> Option<RawCopyOption> {
         Some(Node::Float(text) | Node::String(text)) => CopyOptionValue::Text(text.to_string()),
         Some(_) => return None,
     };
+
     Some(RawCopyOption {
         name: defname.as_deref()?.to_owned(),
         value: option_value,
@@ -189,11 +196,13 @@ mod tests {
         let [format, force] = &copy.options[..] else { panic!("{:?}", copy.options) };
         assert_eq!((&format.name[..], &format.value), ("format", &CopyOptionValue::Text("csv".into())));
         assert_eq!((&force.name[..], &force.value, force.at), ("force_quote", &CopyOptionValue::All, Some(58)));
+
         let copy = read_copy("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
         assert_eq!(copy.table, Some((Some("s".into()), "t".into())));
         assert_eq!((copy.columns, copy.condition), (vec!["a".into(), "B".into()], Some(" a > 1 ".into())));
         let names: Vec<&str> = copy.options.iter().map(|option| &option.name[..]).collect();
         assert_eq!(names, ["format", "header"]);
+
         assert!(read_copy("copy t from '/tmp/x'").unwrap().on_server);
         assert_eq!(read_copy("copy t").unwrap_err().state().as_str(), "42601");
     }

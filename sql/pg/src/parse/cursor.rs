@@ -55,7 +55,14 @@ impl DeclareCursor {
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::DeclareCursorStmt(declare) = &parsed.node else { return Err(Error::internal("no DECLARE")) };
         let is = |option: i32| declare.options & option != 0;
-        let scroll = is(CURSOR_OPT_SCROLL).then_some(true).or(is(CURSOR_OPT_NO_SCROLL).then_some(false));
+        let scroll = if is(CURSOR_OPT_SCROLL) {
+            Some(true)
+        } else if is(CURSOR_OPT_NO_SCROLL) {
+            Some(false)
+        } else {
+            None
+        };
+
         // The parse tree does not record where the query begins, which is after the first FOR.
         let mut lexer = Lexer::new(text);
         let begin = loop {
@@ -65,6 +72,7 @@ impl DeclareCursor {
             }
         };
         let query = text.get(begin..).unwrap_or_default();
+
         Ok(DeclareCursor {
             name: declare.portalname.as_deref().unwrap_or_default().to_owned(),
             binary: is(CURSOR_OPT_BINARY),
@@ -107,6 +115,7 @@ mod tests {
         let declare = DeclareCursor::of(&crate::parse(text).unwrap()[0], text).unwrap();
         assert_eq!((&declare.name[..], declare.scroll, declare.hold), ("C", Some(false), true));
         assert_eq!((&declare.query[..], declare.query_at, declare.binary), (" select 1 for update ", 42, false));
+
         let fetch = |text: &str| Fetch::of(&crate::parse(text).unwrap()[0]).unwrap();
         let by = |count| CursorMotion::By(count);
         assert_eq!(fetch("fetch c"), Fetch { name: "c".into(), motion: by(1), moves: false });

@@ -83,6 +83,7 @@ impl Explain {
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = &parsed.node else { return Err(Error::internal("no EXPLAIN")) };
         let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(read_option).collect();
+
         let mut lexer = Lexer::new(text);
         let mut end = lexer.next_token()?.end;
         for _ in &options {
@@ -93,6 +94,7 @@ impl Explain {
             }
             end = token.end;
         }
+
         Ok(Explain { options, statement: Inner::from_offset(text, end) })
     }
 }
@@ -101,6 +103,7 @@ impl Prepare {
     /// Converts a parsed PREPARE, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::PrepareStmt(prepare) = &parsed.node else { return Err(Error::internal("no PREPARE")) };
+
         let mut lexer = Lexer::new(text);
         let mut types = Vec::new();
         let end = loop {
@@ -112,6 +115,7 @@ impl Prepare {
                 types.extend(list_items(&mut lexer, text, token.end)?.into_iter().map(|item| item.trim().to_owned()));
             }
         };
+
         let name = prepare.name.as_deref().unwrap_or_default().to_owned();
         Ok(Prepare { name, types, statement: Inner::from_offset(text, end) })
     }
@@ -133,6 +137,7 @@ mod tests {
             (names.join(" "), explain.statement.text, explain.statement.at)
         };
         let found = |names: &str, text: &str, at| (names.to_owned(), text.to_owned(), at);
+
         assert_eq!(explain("explain select 1;"), found("", "select 1", 8));
         assert_eq!(explain("explain (select 1)"), found("", "(select 1)", 8));
         assert_eq!(explain("explain analyze verbose select 1"), found("analyze verbose", "select 1", 24));

@@ -57,6 +57,7 @@ impl Reindex {
         let Node::ReindexStmt(reindex) = &parsed.node else {
             return Err(Error::internal("not a REINDEX statement"));
         };
+
         let mut concurrently = false;
         for option in reindex.params.iter().flatten() {
             let Node::DefElem(option) = option else { continue };
@@ -69,6 +70,7 @@ impl Reindex {
                 }
             }
         }
+
         let relation = reindex.relation.as_deref().map(name).unwrap_or_default();
         let other = reindex.name.as_deref().map(str::to_owned);
         let scope = match reindex.kind {
@@ -187,11 +189,11 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
             _ => {}
         }
     }
+
     if !analyzes && tables(&statement.rels).iter().any(|table| !table.columns.is_empty()) {
-        refuse("ANALYZE option must be specified when a column list is provided")
-    } else {
-        Ok(())
+        return refuse("ANALYZE option must be specified when a column list is provided");
     }
+    Ok(())
 }
 
 impl Maintenance {
@@ -207,7 +209,10 @@ impl Maintenance {
         let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
         let full = has_option("full");
         let skip_locked = has_option("skip_locked");
-        vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
+        if let Some(vacuum) = vacuum {
+            check_options(vacuum, analyzes, full)?;
+        }
+
         let index = if let Node::RepackStmt(cluster) = &statement.node { cluster.indexname.as_deref() } else { None };
         let maintenance = |tag, alone, targets| {
             Ok(Maintenance { tag, alone, kept: targets, analyzes, full, skip_locked, index: index.map(str::to_owned) })
@@ -250,6 +255,7 @@ mod tests {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
             MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns, only: false }
         };
+
         assert_eq!(targets_of("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
         let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };
         assert_eq!(read_reindex("reindex index concurrently i").unwrap(), reindex);

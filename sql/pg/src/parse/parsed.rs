@@ -73,6 +73,7 @@ pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
         error.hint = error.hint.filter(|hint| *hint != LATER_HINT);
         Error::from(error).with_position(at)
     })?;
+
     let text: Arc<str> = text.into();
     let mut statements = Vec::new();
     for node in list.into_iter().flatten() {
@@ -276,6 +277,7 @@ pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
     if !text.contains('$') {
         return None;
     }
+
     let mut lexer = Lexer::new(text);
     loop {
         let token = lexer.next_token().ok().filter(|token| token.kind != 0)?;

@@ -14,6 +14,7 @@ pub fn without_passwords(text: &str) -> &str {
     if !text.as_bytes().windows(8).any(is_keyword) {
         return text;
     }
+
     let mut lexer = Lexer::new(text);
     let mut last = 0;
     let mut end = 0;
@@ -26,6 +27,7 @@ pub fn without_passwords(text: &str) -> &str {
         if matches!(token.kind, token::SCONST | token::USCONST) && sets_password(&text[token.start..token.end]) {
             break;
         }
+
         about_role |= matches!(last, token::CREATE | token::ALTER) && is_role(token.kind);
         about_subscription |= matches!(last, token::CREATE | token::ALTER) && token.kind == token::SUBSCRIPTION;
         last = token.kind;

@@ -98,6 +98,7 @@ pub(crate) fn expand_pattern_arguments(function: u32, arguments: &[Value], is_ic
     if subject.is_ascii() && !(is_icu && differs_in_ascii()) {
         return Ok(Cow::Borrowed(arguments));
     }
+
     let mut changed = arguments.to_vec();
     let mut flags = String::new();
     match place {
@@ -113,6 +114,7 @@ pub(crate) fn expand_pattern_arguments(function: u32, arguments: &[Value], is_ic
             }
         }
     }
+
     changed[1] = Value::Text(expand_pattern(pattern, flags, subject, is_icu)?);
     Ok(Cow::Owned(changed))
 }
@@ -145,6 +147,7 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
 /// characters. The characters considered are those in the document, the variables and the path's own strings.
 pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
+
     let mut subject = String::new();
     let mut has_pattern = false;
     each_path_item(&mut path.expr, &mut |item| {
@@ -154,10 +157,13 @@ pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [
         }
         Ok(())
     })?;
-    subject.extend(arguments.iter().filter(|_| has_pattern).filter_map(Value::as_str));
+    if has_pattern {
+        subject.extend(arguments.iter().filter_map(Value::as_str));
+    }
     if subject.is_ascii() {
         return Ok(Cow::Borrowed(arguments));
     }
+
     each_path_item(&mut path.expr, &mut |item| {
         if let PathItem::LikeRegex { pattern, flags, .. } = item {
             let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
@@ -167,24 +173,26 @@ pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [
         }
         Ok(())
     })?;
+
     let mut changed = arguments.to_vec();
     changed[1] = Value::JsonPath(path);
     Ok(Cow::Owned(changed))
 }
 
 fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
-    let mut written = String::new();
+    let mut expanded = String::new();
     let mut rest = pattern;
     if !flags.contains('q') {
         if let Some(literal) = rest.strip_prefix("***=") {
             rest = literal;
             flags = flags + "q";
         } else if let Some((options, behind)) = embedded_options(rest) {
-            written = format!("***:(?{})", options.replace('q', "t"));
+            expanded = format!("***:(?{})", options.replace('q', "t"));
             rest = behind;
             flags = flags + options;
         }
     }
+
     let expander = PatternExpander {
         letters: subject
             .chars()
@@ -194,6 +202,7 @@ fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool)
         ignores_case: flags.rfind('i') > flags.rfind('c'),
         has_escapes: !flags.contains(['b', 'e']),
     };
+
     while let Some(first) = rest.chars().next() {
         let (item, length) = match first {
             _ if flags.contains('q') && first.is_ascii() && !first.is_ascii_alphanumeric() => (format!("\\{first}"), 1),
@@ -209,10 +218,10 @@ fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool)
                 (_, length) => (rest[..length].to_owned(), length),
             },
         };
-        written += &item;
+        expanded += &item;
         rest = &rest[length..];
     }
-    Ok(written)
+    Ok(expanded)
 }
 
 /// Splits a leading `(?ix)` into its option letters and the rest of the pattern.
@@ -234,6 +243,7 @@ fn first_atom(pattern: &str, has_escapes: bool) -> (Atom, usize) {
     let Some(second) = letters.next().filter(|_| first == '\\' && has_escapes) else {
         return (Atom::Letter(first), first.len_utf8().min(pattern.len()));
     };
+
     let digits = match second {
         'u' => 4,
         'U' => 8,
@@ -277,6 +287,7 @@ impl PatternExpander {
         if self.is_icu {
             return self.icu_class_members(name);
         }
+
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
             "upper" if !self.ignores_case => letter.is_uppercase(),
@@ -299,6 +310,7 @@ impl PatternExpander {
             "d" | "D" => "digit",
             other => other,
         };
+
         let Some((_, members)) = ICU_CLASSES.iter().find(|(candidate, _)| *candidate == name) else {
             return String::new();
         };
@@ -353,30 +365,31 @@ impl PatternExpander {
     /// characters of the searched string. Returns the new expression, and the old one's length in bytes.
     fn expand_bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
-        let mut written = pattern[..start].to_owned();
+        let mut expanded = pattern[..start].to_owned();
         let mut at = start;
         while at < pattern.len() {
             let rest = &pattern[at..];
             if at > start && rest.starts_with(']') {
-                return (written + "]", at + 1);
+                return (expanded + "]", at + 1);
             }
             if let Some((name, _)) = rest.strip_prefix("[:").and_then(|class| class.split_once(":]")) {
-                written.extend([self.class_members(name), self.ascii_class(name)]);
+                expanded.extend([self.class_members(name), self.ascii_class(name)]);
                 at += name.len() + 4;
                 continue;
             }
+
             let (first, mut length) = first_atom(rest, self.has_escapes);
             let end = rest[length..].strip_prefix('-').filter(|end| !end.starts_with(']'));
             match (first, end.map(|end| first_atom(end, self.has_escapes))) {
-                (Atom::Escape(letter), _) => written += &self.expand_class_escape(letter),
+                (Atom::Escape(letter), _) => expanded += &self.expand_class_escape(letter),
                 (Atom::Letter(first), Some((Atom::Letter(last), more))) => {
                     length += 1 + more;
-                    written.extend([&rest[..length], &self.other_cases(first, last)]);
+                    expanded.extend([&rest[..length], &self.other_cases(first, last)]);
                 }
-                (Atom::Letter(only), _) => written.extend([&rest[..length], &self.other_cases(only, only)]),
+                (Atom::Letter(only), _) => expanded.extend([&rest[..length], &self.other_cases(only, only)]),
             }
             at += length;
         }
-        (written, at)
+        (expanded, at)
     }
 }

@@ -81,6 +81,7 @@ impl Assignment {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
+
         let name = set.name.as_deref().map(folded_name);
         let is_name_list = name.as_deref().is_some_and(|name| NAME_LISTS.contains(&name));
         let word = |node: &Node| match (node, constant(node)) {
@@ -121,6 +122,7 @@ pub fn resolve_current<E>(
         let Some(Node::DefElem(option)) = option else { return None };
         if let Some(Node::VariableSetStmt(set)) = &mut option.arg { Some(&mut **set) } else { None }
     }
+
     let clauses = match &mut parsed.node {
         Node::VariableSetStmt(set) => vec![&mut **set],
         Node::AlterRoleSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref_mut()),
@@ -129,11 +131,13 @@ pub fn resolve_current<E>(
         Node::AlterFunctionStmt(alter) => alter.actions.iter_mut().filter_map(of_option).collect(),
         _ => Vec::new(),
     };
+
     for set in clauses.into_iter().filter(|set| set.kind == VariableSetKind::VAR_SET_CURRENT) {
         let name = set.name.as_deref().unwrap_or_default();
         let value = current(name)?;
         let is_list = NAME_LISTS.iter().any(|list| list.eq_ignore_ascii_case(name));
         let items = if is_list { split_search_path(&value) } else { vec![value] };
+
         let literal = |item: String| A_Const { val: Some(Node::String(item.into())), isnull: false, location: -1 };
         set.args = items.into_iter().map(|item| Some(Node::A_Const(Box::new(literal(item))))).collect();
         set.kind = VariableSetKind::VAR_SET_VALUE;
@@ -219,6 +223,7 @@ impl TransactionModes {
             },
             _ => return None,
         };
+
         let mut modes = TransactionModes { scope, isolation: None, read_only: None, deferrable: None };
         for node in list.iter().flatten() {
             let Node::DefElem(mode) = node else { return None };

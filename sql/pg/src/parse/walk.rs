@@ -27,10 +27,12 @@ fn push_select_children<'a>(select: &'a mut SelectStmt, out: &mut Vec<&'a mut No
     for list in [distinctClause, targetList, fromClause, groupClause, windowClause, valuesLists, sortClause] {
         push_list(list, out);
     }
+
     let SelectStmt { whereClause, havingClause, limitOffset, limitCount, .. } = select;
     for one in [whereClause, havingClause, limitOffset, limitCount] {
         out.extend(one);
     }
+
     push_ctes(&mut select.withClause, out);
     for part in [&mut select.larg, &mut select.rarg].into_iter().flatten() {
         push_select_children(part, out);
@@ -102,26 +104,34 @@ fn push_dml_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
                 push_list(&mut conflict.targetList, out);
                 out.extend(&mut conflict.whereClause);
             }
-            insert.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
+            if let Some(returning) = &mut insert.returningClause {
+                push_list(&mut returning.exprs, out);
+            }
         }
         Node::UpdateStmt(update) => {
             push_list(&mut update.targetList, out);
             push_list(&mut update.fromClause, out);
             out.extend(&mut update.whereClause);
             push_ctes(&mut update.withClause, out);
-            update.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
+            if let Some(returning) = &mut update.returningClause {
+                push_list(&mut returning.exprs, out);
+            }
         }
         Node::DeleteStmt(delete) => {
             push_list(&mut delete.usingClause, out);
             out.extend(&mut delete.whereClause);
             push_ctes(&mut delete.withClause, out);
-            delete.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
+            if let Some(returning) = &mut delete.returningClause {
+                push_list(&mut returning.exprs, out);
+            }
         }
         Node::MergeStmt(merge) => {
             out.extend(merge.sourceRelation.iter_mut().chain(&mut merge.joinCondition));
             push_list(&mut merge.mergeWhenClauses, out);
             push_ctes(&mut merge.withClause, out);
-            merge.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
+            if let Some(returning) = &mut merge.returningClause {
+                push_list(&mut returning.exprs, out);
+            }
         }
         Node::MergeWhenClause(clause) => {
             out.extend(&mut clause.condition);

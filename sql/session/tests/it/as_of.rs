@@ -64,8 +64,10 @@ async fn the_past_is_read_by_every_kind_of_plan() {
         ],
     )
     .await;
+
     let then = local.client.timestamp().await.unwrap();
     run(&mut s, &["update t set v = -v", "delete from t where k > 5", "insert into t values (10, 10)"]).await;
+
     let old = [
         ("select v from t {} where k = 7", "7"),
         ("select k from t {} where v = 7", "7"),
@@ -73,18 +75,20 @@ async fn the_past_is_read_by_every_kind_of_plan() {
         ("select count(*) from t a join t b on a.k = b.k {}", "9"),
         ("select max(k) from t {} where k between 2 and 8", "8"),
     ];
-    for (sql, wanted) in old {
+    for (sql, expected) in old {
         let past = sql.replace("{}", &format!("as of system time {then}"));
-        assert_eq!(rows(&mut s, &past).await.unwrap(), [wanted], "{past}");
-        assert_eq!(rows(&mut s, &past.replace(&then.to_string(), &format!("'{then}'"))).await.unwrap(), [wanted]);
-        assert_ne!(rows(&mut s, &sql.replace("{}", "")).await.unwrap_or_default(), [wanted], "{sql}");
+        assert_eq!(rows(&mut s, &past).await.unwrap(), [expected], "{past}");
+        assert_eq!(rows(&mut s, &past.replace(&then.to_string(), &format!("'{then}'"))).await.unwrap(), [expected]);
+        assert_ne!(rows(&mut s, &sql.replace("{}", "")).await.unwrap_or_default(), [expected], "{sql}");
     }
+
     // AS OF SYSTEM TIME applies to a whole transaction, and to its cursor.
     run(&mut s, &[&format!("begin as of system time '{then}'")]).await;
     assert_eq!(rows(&mut s, "select count(*) from t").await.unwrap(), ["9"]);
     run(&mut s, &["declare c cursor for select k from t order by k"]).await;
     assert_eq!(rows(&mut s, "fetch 2 from c").await.unwrap(), ["1", "2"]);
     run(&mut s, &["commit"]).await;
+
     run(&mut s, &["begin", &format!("set transaction as of system time {then}")]).await;
     assert_eq!(rows(&mut s, "select v from t where k = 1").await.unwrap(), ["1"]);
     assert_eq!(state(&mut s, "update t set v = 0").await, SqlState::READ_ONLY_SQL_TRANSACTION);
@@ -100,12 +104,14 @@ async fn what_cannot_be_is_refused() {
     let before = local.client.timestamp().await.unwrap();
     run(&mut s, &["create table t (k int primary key)", "insert into t values (1)"]).await;
     let made = local.client.timestamp().await.unwrap();
+
     let at = |ts| format!("select * from t as of system time {ts}");
     assert_eq!(rows(&mut s, &at(made)).await.unwrap(), ["1"]);
     // A read fails at a time before the table was created, or before its last TRUNCATE.
     assert_eq!(state(&mut s, &at(before)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
     run(&mut s, &["truncate t"]).await;
     assert_eq!(state(&mut s, &at(made)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+
     assert_eq!(
         state(&mut s, "select * from t as of system time '2999-01-01'").await,
         SqlState::INVALID_PARAMETER_VALUE
@@ -113,6 +119,7 @@ async fn what_cannot_be_is_refused() {
     assert_eq!(state(&mut s, "select * from t as of system time 'then'").await, SqlState::INVALID_DATETIME_FORMAT);
     assert_eq!(state(&mut s, "insert into t values (2) as of system time '-1s'").await, SqlState::SYNTAX_ERROR);
     assert_eq!(state(&mut s, "begin as of system time '2999-01-01'").await, SqlState::INVALID_PARAMETER_VALUE);
+
     let now = local.client.timestamp().await.unwrap();
     assert_eq!(state(&mut s, &format!("{} for update", at(now))).await, SqlState::READ_ONLY_SQL_TRANSACTION);
     run(&mut s, &["begin"]).await;
@@ -123,6 +130,7 @@ async fn what_cannot_be_is_refused() {
     run(&mut s, &["rollback", &format!("begin as of system time {now}")]).await;
     assert_eq!(state(&mut s, "set transaction read write").await, SqlState::SYNTAX_ERROR);
     run(&mut s, &["rollback"]).await;
+
     // A read below the GC safe point fails.
     local.pd.set_safe_point(now.next());
     too_old(&mut s, &at(now)).await;
@@ -162,10 +170,12 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     let mut s = connect(&node);
     let made = ["create table t (k int primary key, v int)", "create sequence q", "insert into t values (1, 1)"];
     run(&mut s, &made).await;
+
     run(&mut s, &["set flaredb.read_from = 'nearest'"]).await;
     assert_eq!(rows(&mut s, "show flaredb.read_from").await.unwrap(), ["nearest"]);
     // The table is newer than the follower read timestamp, so the query reads the current data.
     assert_eq!(rows(&mut s, "select v from t").await.unwrap(), ["1"]);
+
     let old = "select count(*) from t as of system time follower_read_timestamp()";
     let deadline = local.clock.now() + Duration::from_secs(30);
     while rows(&mut s, old).await.is_err() {
@@ -173,6 +183,7 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
         local.clock.sleep(Duration::from_millis(20)).await;
     }
     becomes(&local, &mut s, old, "1").await;
+
     run(&mut s, &["update t set v = 2"]).await;
     // A key lookup, a scan and an aggregate all see the old value.
     for old in ["select v from t where k = 1", "select v from t", "select max(v) from t group by k"] {
@@ -181,6 +192,7 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     for new in ["select v from t for update", "select v + 0 * nextval('q') from t", "update t set v = v returning v"] {
         assert_eq!(rows(&mut s, new).await.unwrap(), ["2"], "{new}");
     }
+
     run(&mut s, &["begin"]).await;
     assert_eq!(rows(&mut s, "select v from t").await.unwrap(), ["2"]);
     run(&mut s, &["commit", "begin read only"]).await;
@@ -188,12 +200,14 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     assert_eq!(state(&mut s, "set transaction read write").await, SqlState::ACTIVE_SQL_TRANSACTION);
     run(&mut s, &["rollback"]).await;
     becomes(&local, &mut s, "select v from t", "2").await;
+
     // After DDL on the table, a stale snapshot no longer fits its definition, so follower reads fall back to current
     // data.
     run(&mut s, &["update t set v = 4", "create index i on t (v)"]).await;
     assert_eq!(rows(&mut s, "select v from t where v > 3").await.unwrap(), ["4"]);
     run(&mut s, &["truncate t"]).await;
     assert!(rows(&mut s, "select v from t").await.unwrap().is_empty());
+
     run(&mut s, &["set flaredb.read_from = 'leader'", "insert into t values (3, 3)"]).await;
     assert_eq!(rows(&mut s, "select v from t").await.unwrap(), ["3"]);
     assert_eq!(state(&mut s, "set flaredb.read_from = 'anywhere'").await, SqlState::INVALID_PARAMETER_VALUE);

@@ -69,9 +69,11 @@ async fn a_prepared_statement_is_planned_once() {
     let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key, v bigint)").await.unwrap();
     simple(&mut session, "insert into t values (1, 10), (2, 20)").await.unwrap();
+
     session.parse("s", "update t set v = v + $1 where k = $2 returning v", &[]).await.unwrap();
     let described = session.describe_statement("s").await.unwrap();
     assert_eq!(described.param_oids, [20, 23]);
+
     let before = node.planner_runs();
     for _ in 0..3 {
         prepared(&mut session, &[&5i64.to_be_bytes(), &1i32.to_be_bytes()], Format::Binary).await.unwrap();
@@ -79,6 +81,7 @@ async fn a_prepared_statement_is_planned_once() {
     let rows = prepared(&mut session, &[b"-3", b"1"], Format::Text).await.unwrap();
     assert_eq!(rows, ["22", "UPDATE 1"]);
     assert_eq!(node.planner_runs(), before);
+
     // In the simple protocol, statements that differ only in their literals share a plan, from the second on.
     simple(&mut session, "select v from t where k = 0").await.unwrap();
     simple(&mut session, "select v from t where k = 1").await.unwrap();
@@ -115,12 +118,14 @@ async fn a_statement_prepared_in_a_transaction_that_changed_the_table_outlives_i
     let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1)").await.unwrap();
+
     simple(&mut session, "begin").await.unwrap();
     simple(&mut session, "truncate t").await.unwrap();
     session.parse("s", "insert into t values ($1)", &[]).await.unwrap();
     simple(&mut session, "rollback").await.unwrap();
     prepared(&mut session, &[b"2"], Format::Text).await.unwrap();
     assert_eq!(simple(&mut session, "select k from t order by k").await.unwrap(), ["1", "2", "SELECT 2"]);
+
     simple(&mut session, "begin").await.unwrap();
     simple(&mut session, "create table gone (k int primary key)").await.unwrap();
     session.parse("g", "select count(*) from gone", &[]).await.unwrap();
@@ -136,6 +141,7 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
     let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1), (2), (3)").await.unwrap();
+
     session.parse("", "select k from t order by k", &[]).await.unwrap();
     session.bind("p", "", &[], Vec::new(), &[]).await.unwrap();
     session.execute("p", 2, false).await.unwrap();
@@ -145,12 +151,14 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
     session.execute("p", 2, false).await.unwrap();
     assert_eq!(drain(&mut session, &[]).await.unwrap(), ["SELECT 0"]);
     session.sync().await.unwrap();
+
     // A suspended portal keeps its table in use.
     session.bind("q", "", &[], Vec::new(), &[]).await.unwrap();
     session.execute("q", 1, false).await.unwrap();
     assert_eq!(drain(&mut session, &[]).await.unwrap(), ["1", "suspended"]);
     assert_eq!(simple(&mut session, "truncate t").await.unwrap_err().sqlstate, SqlState::OBJECT_IN_USE);
     session.sync().await.unwrap();
+
     // Two Executes before one Sync: the error of the second rolls back the row of the first.
     session.parse("i", "insert into t values ($1)", &[]).await.unwrap();
     for value in [&b"9"[..], b"1"] {
@@ -162,6 +170,7 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
         let run = run.await;
         assert_eq!(run.is_err(), value == b"1");
     }
+
     session.sync().await.unwrap();
     assert_eq!(session.status(), TransactionStatus::Idle);
     assert_eq!(simple(&mut session, "select count(*) from t").await.unwrap()[0], "3");
@@ -275,6 +284,7 @@ async fn a_cancel_ends_the_running_statement() {
     let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1)").await.unwrap();
+
     session.simple("select k from t order by k").await.unwrap();
     session.cancel_token().cancel();
     let mut failed = None;
@@ -285,6 +295,7 @@ async fn a_cancel_ends_the_running_statement() {
             Err(error) => failed = Some(error.sqlstate),
         }
     }
+
     assert_eq!(failed, Some(SqlState::QUERY_CANCELED));
     assert_eq!(simple(&mut session, "select k from t").await.unwrap()[0], "1");
 }
@@ -315,6 +326,7 @@ async fn what_a_savepoint_takes_back_is_deleted() {
     local.clock = Arc::new(FastClock(local.clock.clone()));
     let node = node(&local).await;
     let mut session = connect(&node);
+
     let statements = [
         "create table t (k int primary key)",
         "insert into t values (1)",
@@ -340,6 +352,7 @@ async fn what_a_savepoint_takes_back_is_deleted() {
     for sql in statements {
         simple(&mut session, sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
+
     let client = &local.client;
     let kept = async {
         loop {
@@ -357,6 +370,7 @@ async fn what_a_savepoint_takes_back_is_deleted() {
             tokio::task::yield_now().await;
         }
     };
+
     let kept = tokio::time::timeout(Duration::from_secs(20), kept).await;
     assert_eq!(kept, Ok(2), "a row of each table");
     assert_eq!(simple(&mut session, "select * from t").await.unwrap(), ["1", "SELECT 1"]);

@@ -55,6 +55,7 @@ fn statement() -> impl Strategy<Value = SessionStatement> {
             _ => format!("DELETE FROM {child} WHERE id = {id}"),
         }
     });
+
     let other = prop::sample::select(vec![
         "BEGIN",
         "BEGIN",
@@ -106,6 +107,7 @@ async fn a_constraint_comes_under_writers() {
     ] {
         run(&mut maker, sql).await.expect(sql);
     }
+
     let done = std::cell::Cell::new(false);
     let write = async |offset: i32| {
         let mut session = connect(&node);
@@ -124,6 +126,7 @@ async fn a_constraint_comes_under_writers() {
             tokio::task::yield_now().await;
         }
     };
+
     let make = async {
         let orphans = "DELETE FROM c WHERE NOT EXISTS (SELECT 1 FROM p WHERE p.id = c.p)";
         let mut tries = 0;
@@ -140,6 +143,7 @@ async fn a_constraint_comes_under_writers() {
         }
         done.set(true);
     };
+
     futures::join!(make, write(1), write(2));
     let left = "SELECT count(*) FROM c LEFT JOIN p ON p.id = c.p WHERE p.id IS NULL";
     assert_eq!(run(&mut maker, left).await.expect(left), Some(0));

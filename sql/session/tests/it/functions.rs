@@ -55,6 +55,7 @@ async fn the_list_of_missing_functions_is_true() {
     let mut session = connect(&node);
     let callable = rows(&mut session, CALLABLE).await.expect("the functions are there");
     assert!(callable.len() > 2000, "{}", callable.len());
+
     let mut missing = String::new();
     let mut count = 0;
     for function in &callable {
@@ -68,6 +69,7 @@ async fn the_list_of_missing_functions_is_true() {
             writeln!(missing, "- `{name}({})`", types.join(", ")).expect("a String takes everything");
         }
     }
+
     let document = format!(
         "# Functions\n\nStatements can call {} of the {} functions of PostgreSQL 18. The others answer 0A000 with their name:\n\n{missing}\n\
          Left out are functions of access methods, and those that read or write a type's text and binary forms.\n\n\
@@ -75,6 +77,7 @@ async fn the_list_of_missing_functions_is_true() {
         callable.len() - count,
         callable.len(),
     );
+
     let crate_folder = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs tests");
     let path = Path::new(&crate_folder).join("../../docs/reference/functions.md");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {

@@ -56,18 +56,19 @@ async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
             };
             let all: Vec<_> = rows.iter().flat_map(of_row).map(|entry| (entry.key, entry.value)).collect();
             let expected: BTreeMap<Bytes, Bytes> = all.iter().cloned().collect();
-            let found = pairs(&txn, index.form().range()).await;
+            let stored = pairs(&txn, index.form().range()).await;
+
             if expected.len() != all.len() {
                 return Some(format!("two rows share an entry of {}", index.descriptor.name));
             }
-            if let Some(shared) = shared(&index, &found) {
+            if let Some(shared) = shared(&index, &stored) {
                 return Some(shared);
             }
             // A concurrent build that has failed leaves an invalid index, which may lack entries.
-            let is_subset = found.iter().all(|(key, value)| expected.get(key) == Some(value));
-            if !is_subset || (found.len() < expected.len() && table.is_valid_index(index.descriptor.id)) {
+            let is_subset = stored.iter().all(|(key, value)| expected.get(key) == Some(value));
+            if !is_subset || (stored.len() < expected.len() && table.is_valid_index(index.descriptor.id)) {
                 let name = &index.descriptor.name;
-                return Some(format!("{name} has {} entries for {} rows, or others", found.len(), rows.len()));
+                return Some(format!("{name} has {} entries for {} rows, or others", stored.len(), rows.len()));
             }
         }
     }
@@ -101,6 +102,7 @@ fn late_statement() -> impl Strategy<Value = SessionStatement> {
             _ => format!("DELETE FROM s WHERE k = {k}"),
         }
     });
+
     let other = prop::sample::select(vec![
         "BEGIN",
         "BEGIN",
@@ -137,6 +139,7 @@ fn statement() -> impl Strategy<Value = SessionStatement> {
             _ => format!("DELETE FROM r WHERE k = {k}"),
         }
     });
+
     let other = prop::sample::select(vec![
         "BEGIN",
         "BEGIN",
@@ -197,6 +200,7 @@ async fn an_index_is_built_under_writers() {
     let mut maker = connect(&node);
     run(&mut maker, "CREATE TABLE w (k int PRIMARY KEY, v int, n int)").await.expect("a table");
     run(&mut maker, "INSERT INTO w SELECT g, g, 0 FROM generate_series(1, 2500) AS g").await.expect("rows");
+
     let done = std::cell::Cell::new(false);
     let write = async |offset: i32| {
         let mut session = connect(&node);
@@ -215,12 +219,14 @@ async fn an_index_is_built_under_writers() {
         }
         written
     };
+
     let make = async {
         run(&mut maker, "CREATE INDEX w_n ON w (n)").await.expect("an index");
         run(&mut maker, "CREATE UNIQUE INDEX w_v ON w (v)").await.expect("a unique index");
         run(&mut maker, "CREATE UNIQUE INDEX CONCURRENTLY ON w (v) WHERE n >= 0").await.expect("a partial index");
         done.set(true);
     };
+
     let ((), one, two) = futures::join!(make, write(1), write(2));
     assert!(one + two > 0);
     assert_eq!(disagreement(&local).await, None);
@@ -260,6 +266,7 @@ async fn a_build_that_ends_early_leaves_nothing() {
     run(&mut maker, rows).await.expect("rows");
     let txn = local.client.begin().await.expect("a snapshot");
     let storage_id = store::load(&txn).await.expect("the catalog").table("public", "t").expect("the table").storage_id;
+
     for build in
         ["CREATE INDEX t_s ON t (s, v)", "CREATE UNIQUE INDEX t_s ON t (s)", "CREATE INDEX CONCURRENTLY t_s ON t (s)"]
     {
@@ -270,14 +277,16 @@ async fn a_build_that_ends_early_leaves_nothing() {
             // The build leaves an invalid index, unless it was cancelled before its first step.
             run(&mut maker, "DROP INDEX IF EXISTS t_s").await.expect("it is dropped");
         }
-        let known = "SELECT count(*) FROM pg_class WHERE relname = 't_s'";
-        assert_eq!(run(&mut other, known).await.expect("an answer"), Some(0), "{build}");
+        let count_indexes = "SELECT count(*) FROM pg_class WHERE relname = 't_s'";
+        assert_eq!(run(&mut other, count_indexes).await.expect("an answer"), Some(0), "{build}");
         run(&mut other, "UPDATE t SET s = 'y' WHERE k = 1").await.expect("nobody keeps writers off");
     }
+
     run(&mut maker, "SET statement_timeout = '20ms'").await.expect("a setting");
     let late = run(&mut maker, "CREATE INDEX t_s ON t (s)").await.expect_err("it takes longer");
     assert!(late.to_string().contains("statement timeout"), "{late}");
     until("the entries are gone", async || entries(&local, storage_id).await == 0).await;
+
     run(&mut maker, "SET statement_timeout = 0").await.expect("a setting");
     run(&mut maker, "CREATE INDEX t_s ON t (s)").await.expect("it is built in the end");
     assert_eq!(disagreement(&local).await, None);
@@ -295,9 +304,11 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     ] {
         run(&mut session, sql).await.expect(sql);
     }
+
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
     run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
+
     for sql in ["ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT k FROM t"] {
         run(&mut session, sql).await.expect(sql);
     }
@@ -305,6 +316,7 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("the row without its entry"), Some(1));
     run(&mut session, "ROLLBACK").await.expect("an end");
+
     for sql in ["BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE INDEX t_v ON t (v)"] {
         run(&mut session, sql).await.expect(sql);
     }

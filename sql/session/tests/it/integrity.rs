@@ -105,6 +105,7 @@ async fn each_violated_constraint_is_found() {
     ] {
         let mut database = Database::with(SCHEMA).await;
         assert!(database.faults("whole").await.is_empty());
+
         database.damage(|txn, target| put(txn, &records(target, row))).await;
         assert_eq!(database.faults("whole").await, [fault]);
         if fault.starts_with("unique") {
@@ -141,9 +142,11 @@ async fn damage_to_each_kind_of_index_is_found_and_repaired() {
         ] {
             database.damage(|txn, target| put(txn, &records(target, row)[stored])).await;
             assert_eq!(database.faults("whole").await, faults);
+
             database.run("BEGIN; REINDEX TABLE t").await;
             assert!(database.faults("t").await.is_empty());
             database.run("ROLLBACK").await;
+
             database.run("REINDEX INDEX plain").await;
             assert_eq!(database.faults("t").await.len(), faults.len() / 5 * 4, "only one index is rebuilt");
             database.run(&reindex).await;
@@ -162,13 +165,16 @@ async fn an_invalid_index_becomes_valid_unless_it_has_duplicates() {
         database.invalidate().await;
         database.run(&format!("{FILL}; INSERT INTO t VALUES (0, 2000, 0)")).await;
         assert!(database.faults("t").await.is_empty(), "an invalid index promises nothing");
+
         let refused = rows(&mut database.session, &format!("REINDEX INDEX {option} a")).await.expect_err("a duplicate");
         assert_eq!(refused.detail.as_deref(), Some("Key (v)=(2000) is duplicated."));
         database.run("REINDEX TABLE CONCURRENTLY t").await;
         assert_eq!(database.invalid_indexes().await, ["a", "b"]);
+
         database.run("DELETE FROM t WHERE k = 2000").await;
         database.run(&format!("REINDEX INDEX {option} a")).await;
         assert_eq!(database.invalid_indexes().await, ["b"]);
+
         database.run("REINDEX TABLE t").await;
         assert!(database.invalid_indexes().await.is_empty() && database.faults("t").await.is_empty());
         assert_eq!(database.run("SELECT k::text FROM t WHERE v = 2000").await, ["0"]);
@@ -180,6 +186,7 @@ async fn rebuilds_and_checks_run_beside_a_writer() {
     let mut database = Database::with(COUNTERS).await;
     database.invalidate().await;
     database.run(FILL).await;
+
     let done = Cell::new(false);
     let Database { session, other, .. } = &mut database;
     let write = async {
@@ -197,6 +204,7 @@ async fn rebuilds_and_checks_run_beside_a_writer() {
         }
         count
     };
+
     let rebuild = async {
         for index in ["a", "b", "a"] {
             rows(session, &format!("REINDEX INDEX CONCURRENTLY {index}")).await.expect("it is rebuilt");
@@ -205,6 +213,7 @@ async fn rebuilds_and_checks_run_beside_a_writer() {
         }
         done.set(true);
     };
+
     assert!(futures::join!(write, rebuild).0 > 3);
     assert!(database.invalid_indexes().await.is_empty());
 }
@@ -215,6 +224,7 @@ async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
         CREATE INDEX lowered ON t (lower(k)); INSERT INTO t VALUES ('B', 'ä'), ('a', 'z')"#;
     for statement in ["REINDEX TABLE t", "REINDEX INDEX CONCURRENTLY lowered", "REINDEX SCHEMA public"] {
         let mut database = Database::with(schema).await;
+
         let txn = database.local.client.begin().await.expect("a transaction");
         let catalog = store::load(&txn).await.expect("the catalog");
         let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
@@ -225,10 +235,12 @@ async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
         store::write((&database.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
         store::commit(&txn).await.expect("the change is committed");
         database.run("BEGIN; LOCK t; COMMIT").await;
+
         for refused in ["SELECT k FROM t WHERE v = 'z'", "INSERT INTO t VALUES ('c')", "SELECT count(*) FROM t"] {
             let error = rows(&mut database.session, refused).await.expect_err(refused);
             assert_eq!(error.sqlstate, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
         }
+
         database.run(statement).await;
         assert_eq!(database.run("SELECT k FROM t WHERE v > 'y' ORDER BY v").await, ["a", "B"]);
         assert!(database.faults("t").await.is_empty());

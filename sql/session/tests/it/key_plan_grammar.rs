@@ -103,7 +103,9 @@ async fn responses(session: &mut LocalSession, sql: &str) -> SqlResult<String> {
     let mut out = String::new();
     while let Some(step) = session.next().await? {
         match step {
-            Step::Fields(fields) => out.extend(fields.iter().map(|own| format!("{} {:?} ", own.name, own.wire_type()))),
+            Step::Fields(fields) => {
+                out.extend(fields.iter().map(|field| format!("{} {:?} ", field.name, field.wire_type())))
+            }
             Step::Rows(batch) => {
                 let mut bytes = BytesMut::new();
                 (0..batch.len()).try_for_each(|row| batch.encode_row(row, &[], &mut bytes))?;
@@ -137,13 +139,16 @@ async fn key_plans_read_statements_as_the_executor_does() {
     let general = &mut connect(&node);
     rows(by_key, SETUP).await.expect("the tables");
     rows(general, WITHOUT_KEY_PLANS).await.expect("the search path");
+
     for seed in SEEDS {
         assert!(has_key_plan(by_key, seed).await && !has_key_plan(general, seed).await, "{seed}");
     }
+
     let count = std::env::var("FLAREDB_MUTANTS").map_or(MUTANTS, |count| count.parse().expect("a number"));
     let mut runner = TestRunner::new_with_rng(Default::default(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let strategy = mutant();
     let mutants = (0..count).map(|_| strategy.new_tree(&mut runner).expect("a statement").current());
+
     let mut differences = Vec::new();
     let mut successes = 0;
     for sql in SEEDS.into_iter().chain(LISTED).map(str::to_owned).chain(mutants) {
@@ -151,14 +156,15 @@ async fn key_plans_read_statements_as_the_executor_does() {
         successes += usize::from(expected.is_ok());
         // The second run takes the plan from the cache, with parameters in place of the literals.
         for _ in 0..2 {
-            let found = outcome(by_key, &sql).await;
+            let actual = outcome(by_key, &sql).await;
             // A statement that shows the time does not even agree with itself.
-            if found != expected && outcome(general, &sql).await == expected {
-                differences.push(format!("{sql}\n  by key: {found:?}\n  by the executor: {expected:?}"));
+            if actual != expected && outcome(general, &sql).await == expected {
+                differences.push(format!("{sql}\n  by key: {actual:?}\n  by the executor: {expected:?}"));
                 break;
             }
         }
     }
+
     assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
     assert!(successes > count / 20, "only {successes} statements are valid");
 }

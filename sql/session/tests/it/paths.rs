@@ -71,6 +71,7 @@ async fn listed_expressions_agree() {
     let mut differ = Vec::new();
     let mut general = 0;
     let expressions: Vec<&str> = LISTED.split([';', '\n']).map(str::trim).filter(|expr| !expr.is_empty()).collect();
+
     for zone in ZONES {
         ask(&mut session, &format!("SET timezone = '{zone}'")).await.expect("a zone");
         let timed = |expr: &&str| ["ts", "tz", "timestamp", "now", "current"].iter().any(|part| expr.contains(part));
@@ -82,6 +83,7 @@ async fn listed_expressions_agree() {
             }
         }
     }
+
     assert!(differ.is_empty(), "{} differ:\n{}", differ.len(), differ.join("\n"));
     assert!(general <= MAX_GENERAL, "{general} expressions have no key plan");
 }
@@ -100,6 +102,7 @@ async fn reads_by_index_agree() {
     ] {
         ask(&mut session, sql).await.expect(sql);
     }
+
     for (sql, path) in [
         ("SELECT k, v FROM t WHERE b = 1 ORDER BY v", "by_b alone"),
         ("SELECT k + a FROM t WHERE b = 1 ORDER BY v DESC LIMIT 270", "by_b alone"),
@@ -121,6 +124,7 @@ async fn an_index_with_more_equalities_replaces_a_range_of_the_primary_key() {
     ] {
         ask(&mut session, sql).await.expect(sql);
     }
+
     for (sql, path) in [
         ("SELECT k FROM t WHERE a = 1 AND v = 'v1' ORDER BY w", "by_v alone"),
         ("SELECT x FROM t WHERE a = 1 AND v = 'v1' ORDER BY w DESC LIMIT 1", "by_v, then"),
@@ -190,6 +194,7 @@ fn expression() -> impl Strategy<Value = String> {
                 .prop_map(|(a, to)| format!("({a})::{to}")),
         ]
     });
+
     let other = prop::sample::select(vec![
         ("t", "'abc'"),
         ("v", "t"),
@@ -207,6 +212,7 @@ fn expression() -> impl Strategy<Value = String> {
         (other, comparison).prop_map(|((a, b), op)| format!("({a} {op} {b})")),
         number.clone().prop_map(|a| format!("({a} IS NULL)")),
     ];
+
     let truth = truth.prop_recursive(3, 12, 2, |inner| {
         prop_oneof![
             (inner.clone(), prop::sample::select(vec!["AND", "OR"]), inner.clone())

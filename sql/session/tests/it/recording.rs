@@ -37,18 +37,22 @@ impl Observation {
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         let until = self.client.timestamp().await.expect("a timestamp");
         let mut scan = self.client.changes(kv::FeedOptions { ranges, since: self.since, until, old_values: true });
+
         let mut writes = Vec::new();
         while let Some(page) = scan.next_page().await.expect("the feed") {
             for change in page {
-                let own = changes::writes(&change).expect("a history");
-                writes.extend(own.into_iter().map(|write| (change.commit_ts, write)));
+                let change_writes = changes::writes(&change).expect("a history");
+                writes.extend(change_writes.into_iter().map(|write| (change.commit_ts, write)));
             }
         }
         writes.sort_by_key(|(commit_ts, write)| (*commit_ts, write.sequence, write.key.clone()));
+
         let mut events = Vec::new();
         for transaction in writes.chunk_by(|a, b| a.0 == b.0) {
             let mut assembler = Assembler::default();
-            transaction.iter().for_each(|(_, write)| assembler.push(write.clone(), &mut events).expect("a note"));
+            for (_, write) in transaction {
+                assembler.push(write.clone(), &mut events).expect("a note");
+            }
             assembler.finish(&mut events);
         }
         events.into_iter().filter_map(|event| self.describe(event)).collect()
@@ -64,8 +68,10 @@ impl Observation {
                 return None;
             }
         };
+
         let (_, storage_id, ..) = split_prefix(&change.old.as_ref().or(change.new.as_ref())?.0)?;
         let table = self.catalog.tables().find(|table| table.storage_id == storage_id)?;
+
         let mut line = table.name.clone();
         for (sign, row) in [(" -", &change.old), (" +", &change.new)] {
             let Some((key, value)) = row else { continue };
@@ -175,6 +181,7 @@ async fn no_change_violates_an_exclusion_constraint() {
     run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, EXCLUDE USING gist (int4range(n, n + 2) WITH &&))")
         .await;
     run(&mut session, "INSERT INTO t VALUES (1, 0), (2, 2) / CREATE PUBLICATION p FOR TABLE t").await;
+
     for (statement, expected) in [
         ("UPDATE t SET n = n + 1", "t -2,2 +2,3; t -1,0 +1,1"),
         ("UPDATE t SET n = n + 1 WHERE id IN (1, 2)", "t -2,3 +2,4; t -1,1 +1,2"),
@@ -185,6 +192,7 @@ async fn no_change_violates_an_exclusion_constraint() {
         run(&mut session, statement).await;
         assert_eq!(observation.changes().await.join("; "), expected, "{statement}");
     }
+
     let swap = "MERGE INTO t USING (VALUES (1), (2)) AS s (id) ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = 4 - n";
     assert!(format!("{:?}", rows(&mut session, swap).await).contains("23P01"));
 }

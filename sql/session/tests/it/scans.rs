@@ -81,6 +81,7 @@ async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
     for step in [SETUP, "ANALYZE job"] {
         rows(&mut session, step).await.expect(step);
     }
+
     for (condition, value, is_adopted) in
         [("cost > $1", "285", true), ("ready = $1 ORDER BY id LIMIT 1", "true", false)]
     {
@@ -104,14 +105,17 @@ async fn rows_that_lie_together_are_found_by_their_index() {
         CREATE INDEX ON job (at); CREATE INDEX ON job (spread)";
     rows(&mut session, setup).await.expect("the tables are made");
     rows(&mut session, "ANALYZE").await.expect("the tables are sampled");
+
     for (condition, count) in [("at <= 12000", 12_000), ("spread < 12000", 40_000)] {
         let explain = format!("BEGIN; EXPLAIN (ANALYZE, COSTS OFF) DELETE FROM job WHERE {condition}; ROLLBACK");
         let plan = rows(&mut session, &explain).await.expect(condition).concat();
         assert_eq!(rows_read(&plan), count, "{plan:#?}");
     }
+
     // Row 499 lies between the keys that the indexes find, and must not reach the division.
     let count = "SELECT count(*)::text FROM job WHERE (at < 499 OR at BETWEEN 500 AND 1000) AND 9 / (n - 499) < 10";
     assert_eq!(rows(&mut session, count).await.expect(count), [["999"]]);
+
     let own_writes = "BEGIN; DELETE FROM job WHERE id % 5 = 0 AND id < 3000; UPDATE job SET n = -n WHERE id % 50 = 1";
     for step in ["SELECT", own_writes, "COMMIT"] {
         rows(&mut session, step).await.expect(step);

@@ -95,6 +95,7 @@ impl<'a> Sessions<'a> {
                 self.sessions.insert(id, Slot::Waiting(task));
             }
         }
+
         let before = tokio::time::Instant::now();
         while self.unsettled() {
             assert!(before.elapsed() < PATIENCE, "neither done nor waiting");
@@ -118,6 +119,7 @@ impl<'a> Sessions<'a> {
         while self.unsettled() {
             tokio::task::yield_now().await;
         }
+
         let ids: Vec<u32> = self.sessions.keys().copied().collect();
         // Print the current session first, then the sessions that it has unblocked.
         for other in std::iter::once(id).chain(ids.into_iter().filter(|other| *other != id)) {
@@ -205,6 +207,7 @@ async fn simple(session: &mut LocalSession, sql: &str, data: Option<&str>) -> St
             Err(error) => result = Err(error),
         }
     }
+
     if let Err(error) = result {
         writeln!(out, "{}", failure(&error)).expect("a String takes everything");
     }

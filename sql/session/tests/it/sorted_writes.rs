@@ -72,6 +72,7 @@ async fn run(session: &mut LocalSession, script: &str) -> Transcript {
             lines.sort();
             catalog::error::SqlResult::Ok(lines)
         };
+
         match answer.await {
             Ok(lines) => transcript.lines.extend(lines),
             Err(error) => {
@@ -114,7 +115,6 @@ impl Database {
 /// Compares both ways on the table `t` of `schema`, for each script with its SQLSTATEs and its rival.
 async fn compare_with_rivals(schema: &str, cases: Vec<(String, &str, Option<&str>)>) {
     let mut databases = Vec::new();
-    let mut faults = Vec::new();
     for config in [ClientConfig { run_keys: 2, flush_keys: 20, ..ClientConfig::default() }, ClientConfig::default()] {
         let local = local_with(config);
         let node = node(&local).await;
@@ -122,6 +122,8 @@ async fn compare_with_rivals(schema: &str, cases: Vec<(String, &str, Option<&str
         rows(&mut session, &format!("{SETUP}; {}", schema.replace("$COLUMNS", COLUMNS))).await.expect(schema);
         databases.push(Database { local, session, other: connect(&node) });
     }
+
+    let mut faults = Vec::new();
     for (script, sqlstates, rival) in cases {
         let (actual, is_sorted) = Box::pin(databases[0].run_case(&script, rival)).await;
         let (expected, is_model_sorted) = Box::pin(databases[1].run_case(&script, rival)).await;
@@ -233,6 +235,7 @@ async fn compare_beside_second_session(begin: &str, conflict: &str) {
         ("DELETE FROM t WHERE id = 50", conflict),
         ("INSERT INTO log SELECT generate_series(1, 20); UPDATE t SET v = 20 WHERE id + 0 > 45", conflict),
     ];
+
     let mut cases = Vec::new();
     for write in ["UPDATE t SET v = v + 1", "DELETE FROM t"] {
         let script = format!("{begin}; SELECT 1 FROM c | {write} WHERE v + 0 < 100 RETURNING t::text; COMMIT");
@@ -269,6 +272,7 @@ async fn a_waiting_update_holds_no_later_row() {
     let mut other = connect(&node);
     run_without_error(&mut session, &format!("{SETUP}; CREATE TABLE t ({COLUMNS}, PRIMARY KEY (id)); {FILL}")).await;
     run_without_error(&mut other, "BEGIN; SELECT 1 FROM t WHERE id = 30 FOR UPDATE").await;
+
     let requests = local.sorted_requests();
     let lock_later_row = async {
         let mut ticks = 0..1000;
@@ -279,6 +283,7 @@ async fn a_waiting_update_holds_no_later_row() {
         local.clock.sleep(Duration::from_millis(100)).await;
         run_without_error(&mut other, "UPDATE t SET v = 500 WHERE id = 50; COMMIT").await;
     };
+
     let update = run_without_error(&mut session, "UPDATE t SET v = v + 1");
     let (lines, ()) = Box::pin(futures::future::join(update, lock_later_row)).await;
     assert_eq!(lines, ["UPDATE 60"]);

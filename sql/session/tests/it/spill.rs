@@ -125,22 +125,26 @@ async fn the_columnar_engine_spills_joins() {
         // The table has no statistics, so the first attempt runs out of memory.
         "SELECT count(*), max(a.t), min(b.t) FROM fresh a JOIN fresh b USING (k)",
     ];
+
     let local = local();
     let spill = SpillSpace::new(8 * MEMORY_BYTES, None);
     let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
     let table = "CREATE TABLE a AS SELECT g AS id, nullif(g % 20000, 7) AS k, lpad((g % 20000)::text, 150) AS t \
                  FROM generate_series(1, 40000) g; ANALYZE a; CREATE TABLE fresh AS TABLE a";
     rows(&mut session, table).await.unwrap();
+
     for join in JOINS {
-        let wanted = rows(&mut session, &format!("SET flaredb.columnar = off; {join}")).await.unwrap();
-        assert_eq!(rows(&mut session, &format!("SET flaredb.columnar = force; {join}")).await.unwrap(), wanted);
+        let expected = rows(&mut session, &format!("SET flaredb.columnar = off; {join}")).await.unwrap();
+        assert_eq!(rows(&mut session, &format!("SET flaredb.columnar = force; {join}")).await.unwrap(), expected);
         let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {join}")).await.unwrap().concat();
         assert!(plan.iter().any(|line| line.contains("HashJoin") && line.contains("spilled")), "{plan:#?}");
     }
+
     let wide = "CREATE TABLE doc AS SELECT g AS k, repeat(md5(g::text), 100) AS body FROM generate_series(1, 9) g; ANALYZE doc; \
                 EXPLAIN ANALYZE SELECT count(*) FROM a JOIN doc USING (k) WHERE body > t";
     let plan = rows(&mut session, wide).await.unwrap().concat().join("\n");
     assert!(!plan.contains("HashJoinExec"), "a batch of such rows would exceed the memory: {plan}");
+
     let shared =
         "EXPLAIN ANALYZE WITH w AS (TABLE doc) SELECT count(*) FROM w a JOIN w b USING (k) WHERE a.body >= b.body";
     assert!(!rows(&mut session, shared).await.unwrap().concat().join("\n").contains("HashJoinExec"));

@@ -110,6 +110,7 @@ impl WritePath {
         data += &format!("{last}\t{}\n", value.unwrap_or("\\N"));
         let text = self.statements.replace("$V", &literal(value)).replace("$T", type_name);
         let text = text.replace("$FIRST", &literal(Some(&good_value(type_name, 1)))).replace("$N", &last.to_string());
+
         let written = async {
             for statement in text.split(" / ") {
                 session.simple(statement).await?;
@@ -123,6 +124,7 @@ impl WritePath {
             Ok(())
         };
         let written = written.await;
+
         for statement in ["ROLLBACK", "RESET ROLE", "RESET ALL"] {
             rows(session, statement).await.expect(statement);
         }
@@ -159,6 +161,7 @@ impl WritePath {
         let mut faults = Vec::new();
         let Some(path) = self.path_for(constraint) else { return faults };
         self.prepare(session, constraint).await;
+
         // PostgreSQL also fails with 0A000 here: "invalid ON UPDATE specification".
         let state = if table.contains("PARTITION") && self.statements.contains("DO UPDATE") { "0A000" } else { state };
         let before = contents(session).await;
@@ -166,13 +169,20 @@ impl WritePath {
             Err(error) if error.sqlstate.0 == state && contents(session).await == before => {}
             other => return vec![format!("{table}: {bad:?} gave {other:?}")],
         }
+
         paths.0.lock().clear();
         let written = self.write(session, type_name, Some(&good_value(type_name, self.rows.1))).await;
-        let taken = std::mem::take(&mut *paths.0.lock());
+        let taken_paths = std::mem::take(&mut *paths.0.lock());
         let count = contents(session).await.len();
-        let found = rows(session, "SELECT * FROM flaredb.check_table('t')").await.expect("the check runs");
-        if written.is_err() || count != self.rows.1 || !taken.contains(&format!("{path:?}")) || !found.is_empty() {
-            faults.push(format!("{table}: a good value gave {written:?} and {count} rows by {taken:?}; {found:?}"));
+        let table_faults = rows(session, "SELECT * FROM flaredb.check_table('t')").await.expect("the check runs");
+        if written.is_err()
+            || count != self.rows.1
+            || !taken_paths.contains(&format!("{path:?}"))
+            || !table_faults.is_empty()
+        {
+            faults.push(format!(
+                "{table}: a good value gave {written:?} and {count} rows by {taken_paths:?}; {table_faults:?}"
+            ));
         }
         faults
     }
@@ -184,9 +194,11 @@ impl WritePath {
         rows(session, "CREATE PUBLICATION of_t FOR TABLE t").await.expect("the publication");
         let all = "SELECT id || ',' || v FROM t";
         let mut replica = BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
+
         let observation = Observation::begin(local, node).await;
         self.write(session, "int", Some(if self.path == "rewrite" { "2" } else { "-1" })).await.expect("a good value");
         let changes = observation.changes().await;
+
         let mut is_applicable = true;
         for word in changes.iter().flat_map(|change| change.split(' ')) {
             match word.split_at(1) {
@@ -196,6 +208,7 @@ impl WritePath {
                 _ => {}
             }
         }
+
         let is_equal = replica == BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
         (!is_applicable || !is_equal).then(|| format!("the recorded changes end with {:?}", changes.last()))
     }
@@ -208,12 +221,14 @@ impl WritePath {
         let mut session = connect(&node);
         create_types(&mut session).await;
         rows(&mut session, SETUP).await.expect("the parent");
+
         let mut faults = Vec::new();
         for constraint in CONSTRAINTS {
             let _types = if constraint.1 == "int" { None } else { Some(TYPES.read().await) };
             faults.extend(self.faults(&mut session, constraint, &paths).await);
         }
         faults.extend(Box::pin(self.recording_fault(&local, &node)).await);
+
         self.prepare(&mut session, CONSTRAINTS[0]).await;
         let policy = "GRANT ALL ON t, through, parent TO guest; ALTER VIEW through SET (security_invoker = on);
             ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY small ON t USING (true) WITH CHECK (v < 2); SET ROLE guest";

@@ -51,6 +51,7 @@ pub async fn play(
         // Only one session runs at a time, so a lock wait could never end.
         run(session, "SET lock_timeout = '1ms'").await.expect("a setting");
     }
+
     for (session, sql) in statements {
         if let Err(error) = run(&mut sessions[*session], sql).await
             && error.sqlstate.0.starts_with("XX")
@@ -58,6 +59,7 @@ pub async fn play(
             return Some(format!("{sql}: {error}"));
         }
     }
+
     for session in &mut sessions {
         let _ = run(session, "COMMIT").await;
     }
