@@ -36,13 +36,15 @@ impl UtilityStatement for AccessStatement {
                     return session.run_schema_change(SchemaStatement::Access(change), single).await;
                 }
                 AccessStatement::DropOwned { roles, cascade } => {
-                    session.drop_owned(roles, *cascade).await.map(|()| "DROP OWNED")?
+                    session.drop_owned(roles, *cascade).await?;
+                    "DROP OWNED"
                 }
-                AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => session
-                    .create_schema(name.as_deref(), owner, *if_not_exists, elements, qualifiers)
-                    .await
-                    .map(|()| "CREATE SCHEMA")?,
+                AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => {
+                    session.create_schema(name.as_deref(), owner, *if_not_exists, elements, qualifiers).await?;
+                    "CREATE SCHEMA"
+                }
             };
+
             if single {
                 session.commit().await?;
             }
@@ -73,11 +75,13 @@ impl Session {
             let message = format!("CREATE specifies a schema ({other}) different from the one being created ({name})");
             return Err(SqlError::new(SqlState("42P15"), message));
         }
+
         let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
         self.run_schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
         if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() != (name == "public") {
             return Ok(());
         }
+
         let path: Vec<String> =
             [&name].into_iter().chain(self.settings.search_path().iter()).map(|schema| quoted(schema)).collect();
         let change = AccessChange::Owner {
@@ -87,18 +91,22 @@ impl Session {
             to: owner.clone(),
         };
         self.run_schema_change(SchemaStatement::Access(&change), false).await?;
+
         self.run_as(role, &[format!("{SEARCH_PATH}={}", path.join(", "))], elements).await
     }
 
     /// Runs statements as another role, with these settings.
     async fn run_as(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
         let depth = self.settings_editor().enter_frame(settings, Some(role))?;
+
         let mut result = Ok(0);
         for text in statements {
-            if result.is_ok() {
-                result = self.run_utility(text).await;
+            result = self.run_utility(text).await;
+            if result.is_err() {
+                break;
             }
         }
+
         self.settings.leave_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
@@ -113,6 +121,7 @@ pub(crate) async fn change_access(
     if let Some(tag) = change_large_object_access(access, change).await? {
         return Ok(tag);
     }
+
     let catalog = Arc::clone(&pending.catalog);
     let session_snapshot = access.view().session_snapshot();
     let oid = |name: &RoleName| roles::resolve(&catalog, name);
@@ -134,8 +143,8 @@ pub(crate) async fn change_access(
                         format!("{}, skipping", error.message),
                     ));
                 }
-                found => {
-                    for object in found? {
+                objects => {
+                    for object in objects? {
                         access.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
                     }
                 }
@@ -143,14 +152,18 @@ pub(crate) async fn change_access(
             class.alter_tag()
         }
         AccessChange::Reassign(roles, to) => {
-            roles.iter().try_for_each(|role| owner::reassign(pending, oid(role)?, oid(to)?))?;
+            for role in roles {
+                owner::reassign(pending, oid(role)?, oid(to)?)?;
+            }
             for role in roles {
                 disown_large_objects(access, oid(role)?, Some(oid(to)?)).await?;
             }
             "REASSIGN OWNED"
         }
         AccessChange::RevokeAll(roles) => {
-            roles.iter().try_for_each(|role| grant::revoke_all(pending, oid(role)?))?;
+            for role in roles {
+                grant::revoke_all(pending, oid(role)?)?;
+            }
             for role in roles {
                 disown_large_objects(access, oid(role)?, None).await?;
             }

@@ -69,8 +69,8 @@ impl SchemaStatement<'_> {
             _ if catalog.is_superuser() => Ok(()),
             Self::Ddl(statement, _) => authorize::statement(catalog, statement),
             Self::Domain(alter) => {
-                let found = domain::find(catalog, alter).and_then(|domain| Securable::object(domain));
-                found.map_or(Ok(()), |found| catalog.check_owner(&found))
+                let securable = domain::find(catalog, alter).and_then(|domain| Securable::object(domain));
+                securable.map_or(Ok(()), |securable| catalog.check_owner(&securable))
             }
             Self::Materialized(Change::Close { name, query: Some(_), .. }) => {
                 authorize::owner(catalog, Class::Table, name)
@@ -124,6 +124,7 @@ impl Session {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
                 other => other,
             };
+
             match result {
                 Ok(tag) => return Ok(RunningStatement::completed(tag)),
                 Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
@@ -140,6 +141,7 @@ impl Session {
     pub(crate) async fn prepare_retry(&mut self, checkpoint: &RetryCheckpoint) -> SqlResult<()> {
         self.gateway.count_retry();
         self.rewind(checkpoint);
+
         let clock = Arc::clone(&self.gateway.config().clock);
         let pause = async {
             clock.sleep(std::time::Duration::from_millis(10)).await;
@@ -156,17 +158,19 @@ impl Session {
         // Only what the attempts themselves do can keep the statement from being repeated.
         let checkpoint = self.checkpoint();
         let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
+
         let mut attempts = 1;
-        let changed = loop {
+        let result = loop {
             match self.try_change_schema(statement, single).await.transpose() {
-                Some(changed) => break changed,
+                Some(result) => break result,
                 None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
                 None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
             }
             self.discard_notices(&checkpoint);
         };
+
         self.transaction.has_lasting_effect |= had_effect;
-        changed
+        result
     }
 
     /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
@@ -180,8 +184,10 @@ impl Session {
         let late_lock = if single {
             self.transaction().begin_online_schema_change(statement).await?
         } else {
-            self.transaction().begin_schema_change(statement).await.map(|()| None)?
+            self.transaction().begin_schema_change(statement).await?;
+            None
         };
+
         let txn = self.open_transaction(false)?.txn.clone();
         self.transaction().rebase();
         let base = self.catalog.of(self.backend.database.id);
@@ -193,6 +199,9 @@ impl Session {
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction =
             DdlTransaction { snapshot, txn, late_lock, ..self.transaction().ddl_transaction(&settings, single) };
+
+        // The statement works on a copy of the transaction's schema changes, so that a failure leaves them as they
+        // were.
         let open = self.open_transaction(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let searched = self.view().search_path_and_role(&pending.catalog, true);
@@ -200,33 +209,45 @@ impl Session {
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
+
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
         // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
         if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
             self.check_tables_not_in_use(Some(ddl), &before, &pending, "ALTER TABLE").boxed().await?;
         }
+
         let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
+        let checked = applied.and_then(|tag| {
+            ddl::table::typed_table::check_types(&before, &pending)?;
+            object::check_changed(&before, &pending)?;
+            Ok(tag)
+        });
         // A failed statement may already have registered a changed type, so restore the old type definitions.
-        let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
-        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
-            if !pending.changes.put_objects.is_empty() {
-                catalog::user_types::learn(&before);
-            }
-        })?;
+        if checked.is_err() && !pending.changes.put_objects.is_empty() {
+            catalog::user_types::learn(&before);
+        }
+        let tag = checked?;
+
         update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
+
+        // If another transaction has changed the same objects meanwhile, this attempt worked on stale definitions.
         if !self.transaction().lock_records(&pending, tag).boxed().await? {
-            return self.transaction().discard_schema_changes(pending, &before).map(|()| None);
+            self.transaction().discard_schema_changes(pending, &before)?;
+            return Ok(None);
         }
+
         self.transaction().keep_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.transaction().record_truncate(&before, truncate).boxed().await?;
         }
+
         if self.transaction.in_block() && self.open_transaction(false)?.txn.is_some() {
             xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
+
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
             // rewrite was needed.
@@ -246,9 +267,9 @@ impl Session {
         let session_snapshot = Arc::clone(&pending.session_snapshot);
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
-                let mut earlier = Vec::new();
-                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
-                self.outbox.add_notices(earlier);
+                let mut early_notices = Vec::new();
+                let applied = self.apply_ddl(transaction, pending, statement, &mut early_notices).await;
+                self.outbox.add_notices(early_notices);
                 (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
@@ -264,8 +285,8 @@ impl Session {
                 let evaluator = SessionEvaluator::new(self);
                 let before_scan = |table: u32| evaluator.before_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
-                return alter.follow(place, pending, &before).await.map(|()| tag);
+                let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
+                return alter.follow(scope, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag @ "COMMENT")
                 if let Some((name, text)) = object::large_object_comment(sql) =>
@@ -285,16 +306,16 @@ impl Session {
             }
             SchemaStatement::Role(statement) => change_roles(&mut self.transaction(), pending, statement).await?,
             SchemaStatement::Database(statement) => {
-                let all = self.catalog.current();
-                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
+                let all_databases = self.catalog.current();
+                ("DATABASE", database::run(&gateway, pending, statement, &all_databases).await?)
             }
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }
             SchemaStatement::Domain(alter) => {
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
-                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
+                let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
+                ("ALTER DOMAIN", Vec::from_iter(domain::alter(scope, pending, alter).await?))
             }
         };
         self.outbox.add_notices(notices);
@@ -308,23 +329,25 @@ impl Session {
         if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
             self.settings_editor().check_routine_settings(&parsed, check_bodies && tag.starts_with("CREATE"))?;
         }
+
         let searched = pending.catalog.searched();
         let schemas = searched.with_builtins(searched.schemas().map(str::to_owned).collect());
         let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.view().session_snapshot() };
         self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
+
         let schema = self.view().temporary_schema();
         self.names.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
 
-    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
-    /// which the client gets even if the statement fails.
+    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to
+    /// `early_notices`, which the client gets even if the statement fails.
     async fn apply_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
         pending: &mut PendingDdl,
         statement: &Ddl,
-        earlier: &mut Vec<SqlError>,
+        early_notices: &mut Vec<SqlError>,
     ) -> SqlResult<Vec<SqlError>> {
         let schema = match statement {
             Ddl::CreateTable(create) => Some(ddl::table::create_table::target_schema(&pending.catalog, create)?),
@@ -335,6 +358,7 @@ impl Session {
             self.settings.check_unrestricted("create temporary table")?;
             self.names.has_temporary = true;
         }
+
         let gateway = &Arc::clone(&self.gateway);
         let session_snapshot = Arc::clone(&pending.session_snapshot);
         let counters = Arc::clone(&self.transaction.cumulative.counters);
@@ -346,15 +370,16 @@ impl Session {
         };
         let before_scan = |table: u32| evaluator.before_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
+        let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
+
         match statement {
-            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
+            Ddl::CreateTable(create) => Box::pin(partition::create(scope, pending, create, early_notices)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                Box::pin(ddl::partition::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
+                Box::pin(ddl::partition::partition_index::create(scope, pending, create)).await.map(Vec::from_iter)
             }
-            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
+            Ddl::AlterTable(alter) => Box::pin(alter_table::run(scope, pending, alter)).await,
             Ddl::Truncate(statement) => {
                 let before = Arc::clone(&pending.catalog);
                 let notices = truncate::truncate(gateway, pending, statement).await?;
@@ -450,12 +475,15 @@ impl TransactionAccess<'_> {
                 return Ok(Some(LateLock { tables, fence, txn, ask: self.settings.lock_request(sql) }));
             }
         }
-        self.lock_changed_tables(&statement).await.map(|()| None)
+
+        self.lock_changed_tables(&statement).await?;
+        Ok(None)
     }
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
     pub(crate) async fn check_ddl_allowed(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
+
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
             SchemaStatement::Define(_, tag) => tag,
@@ -464,6 +492,7 @@ impl TransactionAccess<'_> {
             SchemaStatement::Subscription(statement, _) => statement.tag(),
             _ => "a schema change",
         };
+
         // As in PostgreSQL, ALTER SYSTEM is no write. So it can undo its own `default_transaction_read_only`.
         let is_alter_system = matches!(
             statement,
@@ -471,7 +500,12 @@ impl TransactionAccess<'_> {
                 analyzer::ddl::RoleStatement::SystemSetting { .. } | analyzer::ddl::RoleStatement::ResetSystemSettings
             )
         );
-        if is_alter_system { self.check_not_as_of(command) } else { self.admit_write(command, false) }?;
+        if is_alter_system {
+            self.check_not_as_of(command)?;
+        } else {
+            self.admit_write(command, false)?;
+        }
+
         statement.authorize(&self.snapshot())
     }
 
@@ -498,13 +532,16 @@ impl TransactionAccess<'_> {
         mut pending: PendingDdl,
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
+        // What earlier statements of the transaction have loaded must stay.
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
         }
+
         if !pending.changes.put_objects.is_empty() {
             catalog::user_types::learn(before);
         }
+
         self.gateway.collect(pending.unpublished);
         self.gateway.collect_indexes(pending.unpublished_indexes);
         Ok(())
@@ -514,8 +551,11 @@ impl TransactionAccess<'_> {
     pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         self.names.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
+
         let open = self.open(false)?;
-        open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
+        if let Some(current) = &open.pending {
+            pending.keep_fills_of(current);
+        }
         // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
@@ -535,9 +575,11 @@ async fn change_roles(
     let client = access.gateway.client();
     let self_grant = access.settings.show("createrole_self_grant")?;
     let settings = role::RoleSettings { format: &access.settings.format, hashes_by_md5, warns_of_md5, self_grant };
-    let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
+
+    let tag_and_notices =
+        role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
         check_roles_without_large_objects(access, roles).await?;
     }
-    Ok(done)
+    Ok(tag_and_notices)
 }

@@ -41,19 +41,26 @@ impl Session {
                 self.statements.remove(name).ok_or_else(|| no_statement_error(name))?;
                 "DEALLOCATE"
             }
-            ControlStatement::Close(None) => self.portals.close_all_cursors().map(|()| "CLOSE CURSOR ALL")?,
-            ControlStatement::Close(Some(name)) => self.portals.close_cursor(name).map(|()| "CLOSE CURSOR")?,
+            ControlStatement::Close(None) => {
+                self.portals.close_all_cursors()?;
+                "CLOSE CURSOR ALL"
+            }
+            ControlStatement::Close(Some(name)) => {
+                self.portals.close_cursor(name)?;
+                "CLOSE CURSOR"
+            }
             ControlStatement::Notify { channel, payload } => {
                 self.open_transaction(false)?;
                 self.backend.pending.lock().notify(channel, payload)?;
                 "NOTIFY"
             }
             ControlStatement::Listen(channel) => {
-                self.transaction().queue_listen_change(Change::Listen(channel.clone())).map(|()| "LISTEN")?
+                self.transaction().queue_listen_change(Change::Listen(channel.clone()))?;
+                "LISTEN"
             }
             ControlStatement::Unlisten(channel) => {
-                self.transaction()
-                    .queue_listen_change(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
+                let change = channel.clone().map_or(Change::UnlistenAll, Change::Unlisten);
+                self.transaction().queue_listen_change(change)?;
                 "UNLISTEN"
             }
         };
@@ -79,9 +86,10 @@ impl Session {
         Ok(match target {
             DiscardTarget::All => {
                 self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
-                [SESSION_AUTHORIZATION, ROLE]
-                    .into_iter()
-                    .try_for_each(|name| self.settings_editor().assign_setting(name, None, false))?;
+
+                for name in [SESSION_AUTHORIZATION, ROLE] {
+                    self.settings_editor().assign_setting(name, None, false)?;
+                }
                 self.statements.clear();
                 self.portals.clear();
                 self.backend.sequences.forget();
@@ -129,9 +137,10 @@ fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> Runni
     let width = rows.first().map_or(1, Vec::len);
     let types = vec![PgType::Text.plain(); width];
     let shape = Arc::new(RowShape { types, settings: format.clone() });
-    let mut running = RunningStatement::with_tag(CommandTag::Fixed(tag.to_owned()));
+
     let count = rows.len();
     let datums = rows.into_iter().flatten().collect();
+    let mut running = RunningStatement::with_tag(CommandTag::Fixed(tag.to_owned()));
     running.ready_batches = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
     running.shape = shape;
     running

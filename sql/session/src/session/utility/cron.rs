@@ -32,6 +32,7 @@ fn check_allowed(catalog: &CatalogSnapshot, database: &str) -> SqlResult<()> {
         return Err(denied("permission denied to create extension \"pg_cron\"")
             .with_hint("Must be superuser to create this extension."));
     }
+
     match pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings) {
         name if name == database => Ok(()),
         name => Err(SqlError::new(SqlState("P0001"), format!("can only create extension in database {name}"))
@@ -43,18 +44,22 @@ impl UtilityStatement for CreatePgCron {
     fn has_steps(&self) -> bool {
         true
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open_transaction(false)?;
+
             let mut definitions = Vec::new();
             if session.snapshot().extension(pg_cron::NAME).is_none() {
                 check_allowed(&session.snapshot(), &session.backend.database.name)?;
                 definitions = pg_cron::definitions()?;
             }
+
             session.run_schema_change(SchemaStatement::Define(&self.0, TAG), false).await?;
             for definition in definitions {
                 session.run_utility(&definition).await?;
             }
+
             if single {
                 session.commit().await?;
             }

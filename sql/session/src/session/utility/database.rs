@@ -30,6 +30,7 @@ impl UtilityStatement for DatabaseStatement {
     fn has_steps(&self) -> bool {
         matches!(self, DatabaseStatement::Create { .. })
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let tag = match self {
@@ -44,14 +45,13 @@ impl UtilityStatement for DatabaseStatement {
                 let message = format!("{tag} cannot run inside a transaction block");
                 return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
+
             // Check the privileges before FORCE terminates any session.
             authorize::database(&session.snapshot(), self)?;
             match self {
                 DatabaseStatement::Create { name, template, .. } => {
-                    return session
-                        .create_database(self, name, template.as_deref())
-                        .await
-                        .map(|()| RunningStatement::completed(tag));
+                    session.create_database(self, name, template.as_deref()).await?;
+                    return Ok(RunningStatement::completed(tag));
                 }
                 DatabaseStatement::Drop { name, force, .. } => {
                     session.transaction().slot_access().check_no_active_slots(name).await?;
@@ -65,6 +65,7 @@ impl UtilityStatement for DatabaseStatement {
                 | DatabaseStatement::RefreshVersion { .. }
                 | DatabaseStatement::Comment { .. } => {}
             }
+
             session.run_schema_change(SchemaStatement::Database(self), single).await?;
             Ok(RunningStatement::completed(tag))
         })
@@ -84,7 +85,9 @@ impl Session {
         if !template.is_template && self.snapshot().check_owner(&Securable::database(&template)).is_err() {
             return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
         }
+
         self.change_schema(SchemaStatement::Database(statement), true).await?;
+
         // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
         // connected to the empty `template1` while they create databases.
         let template_catalog = self.catalog.of(template.id);
@@ -96,6 +99,7 @@ impl Session {
             wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
             catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
+
         let all = self.catalog.current();
         let mut records = self.gateway.client().begin().await?;
         let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
@@ -110,15 +114,20 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
     let clock = view.gateway.config().clock.clone();
     let session_pid = view.backend.pid;
     let deadline = clock.now() + LEAVE_TIMEOUT;
+
     loop {
         let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let others = sessions.filter(|session| session.database_id == database.id && session.pid != session_pid);
         let others: Vec<_> = others.collect();
-        others
-            .iter()
-            .filter(|_| force)
-            .try_for_each(|session| identity::check_signal(&view.snapshot(), &session.user, true))?;
+        if force {
+            // Check the privilege for all sessions before any is terminated.
+            for session in &others {
+                identity::check_signal(&view.snapshot(), &session.user, true)?;
+            }
+        }
         let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
+
+        // Prepared transactions do not end by themselves, so they are not waited for.
         if others.is_empty() {
             let transactions = view.gateway.prepared()?;
             let id = database.id;
@@ -130,18 +139,19 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
                 .with_detail(format!("Prepared transactions that use the database: {count}.")));
         }
+
         if force {
             for pid in &others {
                 client.signal(SignalRequest { pid: *pid, terminate: true, ..SignalRequest::default() }).await?;
             }
         }
+
         if clock.now() >= deadline {
             let count = others.len();
-            let s = if others.len() == 1 { "" } else { "s" };
-            let are = if count == 1 { "is" } else { "are" };
+            let (verb, noun) = if count == 1 { ("is", "session") } else { ("are", "sessions") };
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
-                .with_detail(format!("There {are} {count} other session{s} using the database.")));
+                .with_detail(format!("There {verb} {count} other {noun} using the database.")));
         }
         clock.sleep(PAUSE).await;
     }

@@ -38,12 +38,14 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let backend = Arc::clone(&self.backend);
         let guard = self.guard();
-        let new = self.snapshot().database(name)?;
+        let new_database = self.snapshot().database(name)?;
         let txn = self.transaction().txn().await?;
         let pending = self.open_transaction(false)?.pending.as_mut().map(Arc::make_mut);
         let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
-        let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new);
+
+        let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new_database);
         let created_roles = guard.run(copy.boxed()).await?;
+
         self.commit().await?;
         Ok(created_roles)
     }
@@ -58,12 +60,14 @@ impl Session {
             let message = format!("the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
             return Err(SqlError::new(SqlState::INVALID_NAME, message));
         }
+
         let all = read_backup_catalog(&mut *backup).await?;
         let database = all.database(&database).map_err(|error| {
             let names = Vec::from_iter(all.databases().map(|database| database.name)).join(", ");
             let message = format!("the backup has no database \"{database}\"");
             error.with_message(message).with_detail(format!("Its databases are: {names}."))
         })?;
+
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;
         self.open_transaction(false)?;
@@ -77,6 +81,7 @@ impl Session {
             connection_limit: None,
         };
         self.change_schema(SchemaStatement::Database(&create), true).boxed().await?;
+
         let original = SourceDatabase { all: &all, database: &database, kind: SourceKind::Backup };
         self.copy_database(&name, original, &mut *backup).boxed().await
     }

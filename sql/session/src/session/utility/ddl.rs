@@ -48,6 +48,7 @@ impl UtilityStatement for WithText<Lock> {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move { session.transaction().lock_tables(&self.statement, &self.sql, single).await })
     }
@@ -57,9 +58,11 @@ impl UtilityStatement for WithText<Ddl> {
     fn log_class(&self) -> LogClass {
         if matches!(self.statement, Ddl::Truncate(_)) { LogClass::Mod } else { LogClass::Ddl }
     }
+
     fn has_steps(&self) -> bool {
         matches!(&self.statement, Ddl::CreateTable(create) if !create.likes.is_empty())
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         let change = SchemaStatement::Ddl(&self.statement, &self.sql);
         let sql = &self.sql;
@@ -93,21 +96,25 @@ impl Session {
             let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let done = self.run_schema_change(change, true).await?;
+
+        let statement = self.run_schema_change(change, true).await?;
         let before = self.snapshot();
         let (parent, partition) = match (before.relation(&alter.name), alter.actions[0].relative()) {
             (Ok(parent), Some(partition)) => (parent, before.relation(partition)?),
             (Err(error), _) if !alter.if_exists => return Err(error),
-            _ => return Ok(done),
+            _ => return Ok(statement),
         };
+
         let waiter = self.transaction().locking_txn().await?;
         let gateway = Arc::clone(&self.gateway);
         let lock_request = self.settings.lock_request(sql);
         self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
+        // That transaction served only to wait. Names may have changed meanwhile, so the tables are found by id.
         self.rollback();
+
         let catalog = self.snapshot();
         let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
-            Some(now) => Ok(RelationName::qualified(&now.schema, &now.name)),
+            Some(current) => Ok(RelationName::qualified(&current.schema, &current.name)),
             None => {
                 let message = format!("{kind} \"{}\" was removed concurrently", table.name);
                 Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
@@ -115,6 +122,7 @@ impl Session {
         };
         let name = present_name("partitioned table", parent)?;
         let partition = present_name("partition", partition)?;
+
         let actions = vec![AlterAction::Detach { partition, mode: DetachMode::Finalize }];
         let finalize = Ddl::AlterTable(AlterTable { name, actions, ..*alter });
         self.run_schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
@@ -126,26 +134,30 @@ impl Session {
         self.open_transaction(false)?;
 
         let (name, exists) = self.view().resolve_new_name(create)?;
-        let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
+        let mut expanded = CreateTable { likes: Vec::new(), ..create.clone() };
         let mut indexes = Vec::new();
         let mut comments = Vec::new();
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name)?;
-            let at = like.position + whole.columns.len() - create.columns.len();
-            whole.columns.splice(at..at, copy.columns);
-            whole.constraints.extend(copy.constraints);
+            // The position of LIKE moves by the number of columns that earlier LIKE clauses have added.
+            let at = like.position + expanded.columns.len() - create.columns.len();
+            expanded.columns.splice(at..at, copy.columns);
+            expanded.constraints.extend(copy.constraints);
             indexes.extend(copy.indexes.into_iter().map(Ddl::CreateIndex));
             comments.extend(copy.statistics.into_iter().chain(copy.comments));
         }
-        for step in std::iter::once(Ddl::CreateTable(whole)).chain(indexes) {
+
+        for step in std::iter::once(Ddl::CreateTable(expanded)).chain(indexes) {
             self.run_schema_change(SchemaStatement::Ddl(&step, sql), false).await?;
         }
+
         for like in create.likes.iter().filter(|_| !exists) {
             comments.extend(definition::part_comments(&self.snapshot(), like, &name)?);
         }
         for text in comments {
             self.run_schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
         }
+
         if single {
             self.commit().await?;
         }

@@ -95,6 +95,7 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(into_arc)),
         _ => Ok(None),
     };
+
     let classified = match statement {
         Ok(Some(statement)) => Ok(ClassifiedStatement::Utility(statement)),
         Ok(None) => classify_definition(parsed, sql, database),

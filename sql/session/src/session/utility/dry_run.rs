@@ -48,29 +48,35 @@ impl Session {
         gateway::thread::enter().await?;
         self.transaction().check_ddl_allowed(statement).await?;
         self.transaction().rebase();
+
         let actual = self.snapshot();
-        let empty = self.gateway.new_ids(1).await?;
+        // Every table is pointed at a new storage id, under which no row exists.
+        let empty_storage_id = self.gateway.new_ids(1).await?;
         let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));
         for table in actual.tables() {
-            emptied.put(Arc::new(TableDescriptor { storage_id: empty, ..TableDescriptor::clone(table) }));
+            emptied.put(Arc::new(TableDescriptor { storage_id: empty_storage_id, ..TableDescriptor::clone(table) }));
         }
+
         let mut pending = PendingDdl::new(&emptied);
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
-        let earlier = self.outbox.notice_count();
+        let earlier_notices = self.outbox.notice_count();
         let applied = self.apply_and_settle(&mut pending, statement).await;
+
+        // Keep only a copy of the changes, and undo the statement whether or not it has succeeded.
         let mut changes = pending.changes.clone();
         self.transaction().discard_schema_changes(pending, &actual)?;
         catalog::user_types::learn(&actual);
         if let Err(error) = applied {
-            self.outbox.order_notices(earlier, &self.backend);
+            self.outbox.order_notices(earlier_notices, &self.backend);
             return Err(error);
         }
+
         for table in &mut changes.put {
             if let Some(stored) = actual.by_id(table.id) {
                 *table = with_storage_of(table, stored);
             }
         }
-        Ok(DryRun { changes, notices: self.outbox.take_notices_after(earlier) })
+        Ok(DryRun { changes, notices: self.outbox.take_notices_after(earlier_notices) })
     }
 
     async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {
@@ -78,6 +84,7 @@ impl Session {
         let settings = self.view().timed_settings();
         let transaction = self.transaction().ddl_transaction(&settings, true);
         self.apply_schema_change(pending, statement, transaction).boxed().await?;
+
         typed_table::check_types(&before, pending)?;
         object::check_changed(&before, pending)?;
         update_derived_objects(&self.gateway, &before, pending).boxed().await

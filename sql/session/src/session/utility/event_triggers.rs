@@ -76,7 +76,8 @@ impl RoutineState {
     /// Returns the command whose event triggers are running, if the event is `required`.
     fn firing_command(&self, required: Option<DdlEvent>) -> Option<&EventTriggerState> {
         let frame = self.ddl_commands.last()?;
-        frame.event.filter(|event| required.is_none_or(|required| required == *event)).map(|_| frame)
+        let event = frame.event?;
+        required.is_none_or(|required| required == event).then_some(frame)
     }
 
     /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
@@ -106,13 +107,16 @@ impl Session {
         let Some((parsed, command)) = ddl_command(&portal.prepared.sql) else {
             return self.run_command(portal, single).await;
         };
+
+        // A statement within CREATE SCHEMA fires no events of its own. It is reported with that command.
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
-            let mut watched = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
-            let (done, executed) = watched.run_and_record(portal, false).await?;
+            let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
+            let (statement, executed) = runner.run_and_record(portal, false).await?;
             self.transaction.routines.command_frame()?.commands.push(executed);
-            return Ok(done);
+            return Ok(statement);
         }
+
         let depth = frames.len();
         let checkpoint = self.checkpoint();
         let mut retries = 0;
@@ -121,9 +125,10 @@ impl Session {
                 .routines
                 .ddl_commands
                 .push(EventTriggerState { tag: command.tag, ..EventTriggerState::default() });
-            let mut watched = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
-            let result = watched.run_between_events(portal, single).await;
+            let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
+            let result = runner.run_between_events(portal, single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
+
             match result {
                 Err(error)
                     if single
@@ -165,36 +170,44 @@ pub(super) struct EventTriggerRunner<'a> {
 impl EventTriggerRunner<'_> {
     async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let tag = self.command.tag;
-        let is_apart = single && self.command.is_concurrent;
+        let commits_itself = single && self.command.is_concurrent;
+
         // A read-only transaction may run REINDEX.
         if !matches!(self.command.subject, CommandSubject::Indexes(_)) {
             self.session.transaction().admit_write(tag, false)?;
         }
+
         self.fire_event(DdlEvent::CommandStart).await?;
-        if is_apart {
+        if commits_itself {
             Box::pin(self.check_concurrent_command()).await?;
             self.session.commit().await?;
         }
+
         let is_watched =
             |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
         if is_watched(self.session, DdlEvent::TableRewrite) {
             Box::pin(self.begin_rewrites()).await?;
         }
-        let named =
+        // Resolve what the command drops while it still exists.
+        let named_objects =
             if is_watched(self.session, DdlEvent::SqlDrop) { Some(self.objects_to_drop().await?) } else { None };
-        let (done, executed) = self.run_and_record(portal, is_apart).await?;
+
+        let (statement, executed) = self.run_and_record(portal, commits_itself).await?;
         self.session.fire_remaining_rewrites()?;
+
         let frame = self.session.transaction.routines.command_frame()?;
-        frame.dropped_objects = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
+        frame.dropped_objects =
+            named_objects.map(|objects| executed.dropped(objects)).filter(|dropped| !dropped.is_empty());
         frame.commands.insert(0, executed);
         if frame.dropped_objects.is_some() {
             self.fire_event(DdlEvent::SqlDrop).await?;
         }
+
         self.fire_event(DdlEvent::CommandEnd).await?;
         if single {
             self.session.commit().await?;
         }
-        Ok(done)
+        Ok(statement)
     }
 
     /// Runs the command itself, and keeps the catalogs before and after it.
@@ -204,25 +217,28 @@ impl EventTriggerRunner<'_> {
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
         let before = self.session.snapshot();
-        let earlier = self.session.outbox.notice_count();
-        let done = self.session.run_command(portal, single).await;
-        self.session.outbox.drop_repeated_notices(earlier, self.session.transaction.routines.dry_run_notices());
-        self.session.outbox.order_notices(earlier, &self.session.backend);
-        let done = done?;
-        let mut written = Vec::new();
+        let earlier_notices = self.session.outbox.notice_count();
+        let statement = self.session.run_command(portal, single).await;
+        self.session.outbox.drop_repeated_notices(earlier_notices, self.session.transaction.routines.dry_run_notices());
+        self.session.outbox.order_notices(earlier_notices, &self.session.backend);
+        let statement = statement?;
+
+        let mut written_ids = Vec::new();
         if single {
             // The command has committed, so its tables are no longer among the transaction's changes.
-            written.extend(self.session.snapshot().tables().map(|table| table.id));
+            written_ids.extend(self.session.snapshot().tables().map(|table| table.id));
         }
         if let Some(pending) = &self.session.open_transaction(false)?.pending {
-            written.extend(pending.changes.put.iter().map(|table| table.id));
-            written.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
-            written.extend(pending.changes.put_objects.iter().map(|object| object.id));
+            written_ids.extend(pending.changes.put.iter().map(|table| table.id));
+            written_ids.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
+            written_ids.extend(pending.changes.put_objects.iter().map(|object| object.id));
         }
-        written.sort_unstable();
+        written_ids.sort_unstable();
+
         let command = self.command.clone();
         let replaces = self.parsed.replaces();
-        Ok((done, ExecutedCommand { command, replaces, before, after: self.session.snapshot(), written }))
+        let after = self.session.snapshot();
+        Ok((statement, ExecutedCommand { command, replaces, before, after, written: written_ids }))
     }
 
     /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
@@ -232,9 +248,11 @@ impl EventTriggerRunner<'_> {
                 .map(|request| request.named)
                 .unwrap_or_default());
         }
+
         if analyzer::ddl::object::DropStatement::of(self.parsed).is_none() || !self.command.dropped_parts.is_empty() {
             return Ok(Vec::new());
         }
+
         if !self.command.is_concurrent {
             let statement = SchemaStatement::Define(self.parsed.text(), self.command.tag);
             self.session.transaction().begin_schema_change(statement).await?;
@@ -251,6 +269,7 @@ impl EventTriggerRunner<'_> {
         if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
             return Ok(());
         }
+
         if analyzer::ddl::object::DropStatement::of(self.parsed).is_some() {
             let dry_run = self.session.dry_run(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
             if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
@@ -259,6 +278,7 @@ impl EventTriggerRunner<'_> {
             let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let Ok(Some(Utility::Ddl(ddl))) = Utility::of(self.parsed, &self.session.backend.database.name) else {
             return Ok(());
         };
@@ -289,17 +309,18 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
         PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
         _ => portal.prepared.utility.as_ref().is_some_and(|statement| statement.may_fire_event_triggers()),
     };
-    if is_ddl {
-        access.rebase();
+    if !is_ddl {
+        return false;
     }
-    is_ddl
-        && access.settings.is_on("event_triggers")
+
+    access.rebase();
+    access.settings.is_on("event_triggers")
         && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
 }
 
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
 pub(crate) fn executed_commands(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
     let frame = view.transaction.routines.firing_command(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
-    let now = view.snapshot();
-    Ok(frame.commands.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
+    let catalog = view.snapshot();
+    Ok(frame.commands.iter().map(|command| command.rows(&catalog)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

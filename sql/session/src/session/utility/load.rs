@@ -18,11 +18,13 @@ impl UtilityStatement for LoadStatement {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             if !session.snapshot().is_superuser() {
                 return Err(denied(format!("access to library \"{}\" is not allowed", self.0)));
             }
+
             match self.0.strip_prefix("$libdir/").unwrap_or(&self.0) {
                 "plpgsql" => {
                     for name in session.settings.reserve_plpgsql() {

@@ -39,24 +39,31 @@ impl UtilityStatement for Maintenance {
     fn log_class(&self) -> LogClass {
         if self.tag == CLUSTER { LogClass::Ddl } else { LogClass::All }
     }
+
     fn has_steps(&self) -> bool {
         self.index.is_some()
     }
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            self.alone.map_or(Ok(()), |what| session.transaction.check_top_level(what, &session.backend))?;
+            if let Some(command) = self.alone {
+                session.transaction.check_top_level(command, &session.backend)?;
+            }
             let is_vacuum = matches!(self.tag, "VACUUM" | "ANALYZE");
             let was_in_vacuum = session.transaction.routines.is_in_vacuum;
             if is_vacuum && was_in_vacuum {
                 let message = format!("{} cannot be executed from VACUUM or ANALYZE", self.tag);
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
+
             let catalog = session.snapshot();
-            self.kept.iter().try_for_each(|target| check_target(&catalog, target))?;
+            for target in &self.kept {
+                check_target(&catalog, target)?;
+            }
             if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
                 session.choose_cluster_index(target, self.index.as_deref()).await?;
             }
+
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
                 check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
@@ -67,6 +74,7 @@ impl UtilityStatement for Maintenance {
                     session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 }
             }
+
             session.transaction.routines.is_in_vacuum |= is_vacuum;
             let result = session.maintain_all(self, &catalog, single).await;
             session.transaction.routines.is_in_vacuum = was_in_vacuum;
@@ -79,14 +87,15 @@ impl UtilityStatement for Maintenance {
 /// is named. The flag is true for a table that the statement names itself. The list has the named columns.
 fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
     if statement.kept.is_empty() {
-        let is_meant = |table: &&Table| match statement.tag {
+        let is_included = |table: &&Table| match statement.tag {
             "CHECKPOINT" => false,
             CLUSTER if table.annotation(AnnotationKind::Cluster, WHOLE).is_none() => false,
             _ => !catalog.is_other_temporary(table),
         };
-        return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false, &[][..])).collect();
+        return catalog.tables().filter(is_included).map(|table| (Arc::clone(table), false, &[][..])).collect();
     }
-    let mut all = Vec::new();
+
+    let mut targets = Vec::new();
     for MaintenanceTarget { table: (schema, name), columns, only } in &statement.kept {
         let Ok(table) = catalog.resolve(schema.as_deref(), name) else { continue };
         let members = match statement.tag {
@@ -95,9 +104,9 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
             _ => catalog.visible_descendants(table.id),
         };
         let members = members.into_iter().enumerate();
-        all.extend(members.map(|(at, member)| (Arc::clone(member), at == 0, &columns[..])));
+        targets.extend(members.map(|(at, member)| (Arc::clone(member), at == 0, &columns[..])));
     }
-    all
+    targets
 }
 
 impl Session {
@@ -107,22 +116,27 @@ impl Session {
         let catalog = self.snapshot();
         let Ok(table) = catalog.resolve(target.table.0.as_deref(), &target.table.1) else { return Ok(()) };
         catalog.check_maintain(&Securable::table(table))?;
+
         let Some(index) = index else {
+            if table.annotation(AnnotationKind::Cluster, WHOLE).is_some() {
+                return Ok(());
+            }
             let message = format!("there is no previously clustered index for table \"{}\"", table.name);
-            let chosen = table.annotation(AnnotationKind::Cluster, WHOLE);
-            return chosen.map(drop).ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
         };
         if table.family.partitioned_by.is_some() {
             return ddl::table::hint::check_clusterable(table, index);
         }
+
         let name = analyzer::ddl::RelationName::qualified(&table.schema, &table.name);
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
         self.open_transaction(false)?;
+
         // MAINTAIN suffices to choose the index, though ALTER TABLE … CLUSTER ON is for the owner.
         let owner = catalog.protection(&Securable::table(table)).owner;
-        let depth =
-            self.settings_editor().enter_frame(&[], (!catalog.acts_as(catalog.user(), owner)).then_some(owner))?;
+        let role = (!catalog.acts_as(catalog.user(), owner)).then_some(owner);
+        let depth = self.settings_editor().enter_frame(&[], role)?;
         let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await;
         self.settings.leave_frames(depth);
         result.map(drop)
@@ -135,14 +149,17 @@ impl Session {
         catalog: &CatalogSnapshot,
         single: bool,
     ) -> SqlResult<()> {
-        let mut parents = Vec::new();
-        let mut partitioned = Vec::new();
         let client = self.gateway.client().clone();
         let totals =
             if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client)).await?) } else { None };
+
+        let mut parents = Vec::new();
+        let mut partitioned = Vec::new();
         for (table, is_named, columns) in target_tables(statement, catalog) {
             let is_analysed = self.maintain_table(statement, &table, is_named, columns, totals.as_ref()).await?;
-            partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
+            if is_analysed && table.family.partitioned_by.is_some() {
+                partitioned.push(table.id);
+            }
             if is_analysed && !table.family.children.is_empty() {
                 parents.push((table.id, columns));
             }
@@ -150,6 +167,7 @@ impl Session {
                 self.commit().await?;
             }
         }
+
         // The statistics of a hierarchy come from the samples of its members, so they are computed last.
         for (id, columns) in parents {
             let options = analyze_options(&self.view(), columns)?;
@@ -157,6 +175,7 @@ impl Session {
             let Some(table) = options.catalog.by_id(id) else { continue };
             self.guard().run(statistics.analyze_hierarchy(table, &options)).await?;
         }
+
         let gateway = Arc::clone(&self.gateway);
         let catalog = self.snapshot();
         self.guard().run(store_row_counts(gateway.client(), &catalog, &partitioned)).await
@@ -186,6 +205,7 @@ impl Session {
                 return Ok(false);
             }
         }
+
         let rewrites = statement.full || statement.tag == CLUSTER;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
@@ -197,10 +217,16 @@ impl Session {
         } else {
             self.transaction().lock_table_by_id(table.id, name, mode, &lock_request).await
         };
+
+        // The table may have been changed or dropped during the wait for its lock.
         self.transaction().rebase();
-        if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
+        if rewrites
+            && locked.is_ok()
+            && self.snapshot().by_id(table.id).is_some_and(|current| current.shows_missing_values())
+        {
             change_descriptor(&mut self.transaction(), table.id, TableDescriptor::hide_missing_values)?;
         }
+
         let exists = self.snapshot().by_id(table.id).is_some();
         let (state, reason) = match locked {
             Err(error) if !lock_request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
@@ -214,11 +240,9 @@ impl Session {
                 if let Some(totals) = totals {
                     let counters = self.gateway.counters();
                     let oid = catalog::oids::of(table.id);
-                    counters.add(
-                        Counter::DeadRows,
-                        oid,
-                        totals.get(Counter::DeadRows, oid).unwrap_or(0).wrapping_neg(),
-                    );
+                    // Counters can only be added to, so adding the negated total resets this one.
+                    let dead_rows = totals.get(Counter::DeadRows, oid).unwrap_or(0);
+                    counters.add(Counter::DeadRows, oid, dead_rows.wrapping_neg());
                     counters.add(Counter::Vacuums, oid, u64::from(!statement.full));
                 }
                 if statement.analyzes {
@@ -232,6 +256,7 @@ impl Session {
             }
             Err(error) => return Err(error),
         };
+
         if is_named {
             let message = format!("skipping {verb} of \"{name}\" --- {reason}");
             self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
@@ -245,6 +270,7 @@ impl Session {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
         self.transaction().lock_tables_for("ANALYZE", locks).await?;
+
         let catalog = self.snapshot();
         let statistics = Arc::clone(self.gateway.statistics());
         let options = analyze_options(&self.view(), columns)?;
@@ -282,9 +308,11 @@ async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &
     let gateway = access.gateway;
     let catalog = access.snapshot();
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
+
     if columns.is_empty() {
         access.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
     }
+
     if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
         return Ok(());
     }
@@ -310,26 +338,31 @@ fn check_target(
     catalog: &CatalogSnapshot,
     MaintenanceTarget { table: name, columns, .. }: &MaintenanceTarget,
 ) -> SqlResult<()> {
-    match catalog.resolve(name.0.as_deref(), &name.1) {
-        Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
-            Some(column) => Err(SqlError::undefined_column(column, &table.name)),
-            None if let Some(twice) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) => {
-                let message =
-                    format!("column \"{}\" of relation \"{}\" appears more than once", columns[twice], table.name);
-                Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
-            }
-            None => Ok(()),
-        },
-        Err(error) => schema_of(catalog, name).map(drop).ok_or(error),
+    let table = match catalog.resolve(name.0.as_deref(), &name.1) {
+        Ok(table) => table,
+        // The name is that of another kind of relation, such as a view or a system table.
+        Err(_) if schema_of(catalog, name).is_some() => return Ok(()),
+        Err(error) => return Err(error),
+    };
+
+    if let Some(column) = columns.iter().find(|column| table.position(column).is_none()) {
+        return Err(SqlError::undefined_column(column, &table.name));
     }
+    if let Some(duplicate) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
+        let message =
+            format!("column \"{}\" of relation \"{}\" appears more than once", columns[duplicate], table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    Ok(())
 }
 
 /// Returns the schema that has a relation of this name, including the system schemas.
 fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option<String> {
     let searched = catalog.searched().schemas().map(str::to_owned).chain([PG_CATALOG.to_owned()]);
     let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);
-    let is_there = |schema: &String| catalog.has_relation(schema, name) || pg::relations::named(schema, name).is_some();
-    schemas.into_iter().find(is_there)
+    let has_relation =
+        |schema: &String| catalog.has_relation(schema, name) || pg::relations::named(schema, name).is_some();
+    schemas.into_iter().find(has_relation)
 }
 
 /// Warns if `name` is a system table that the user may not maintain.

@@ -29,6 +29,7 @@ impl UtilityStatement for CreateMaterializedView {
     fn has_steps(&self) -> bool {
         true
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open_transaction(false)?;
@@ -36,6 +37,7 @@ impl UtilityStatement for CreateMaterializedView {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
             };
+
             if single {
                 session.commit().await?;
             }
@@ -48,6 +50,7 @@ impl UtilityStatement for Refresh {
     fn has_steps(&self) -> bool {
         true
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open_transaction(false)?;
@@ -69,9 +72,10 @@ impl Session {
         if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
             return Ok(outcome);
         }
-        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
+
+        let original_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let count = self.refresh_materialized_view(&name, false, true).await?;
-        set_protection(&mut self.transaction(), lifted)?;
+        set_protection(&mut self.transaction(), original_protection)?;
         Ok(CreateAsOutcome::Filled(count))
     }
 
@@ -79,13 +83,15 @@ impl Session {
     fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
         loop {
             let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.view().session_snapshot())?;
-            let (Some(query), mut first) = (statement.queries.pop(), None) else { return Ok(None) };
+            let Some(query) = statement.queries.pop() else { return Ok(None) };
             if self.transaction().lock_query(&query)? {
+                let mut first = None;
                 self.run_query(&query, Vec::new(), Default::default(), |executor, _| {
                     first = executor.row().next().cloned();
                     Ok(false)
                 })?;
-                return self.transaction().return_unused_values().map(|()| first);
+                self.transaction().return_unused_values()?;
+                return Ok(first);
             }
         }
     }
@@ -98,12 +104,13 @@ impl Session {
             Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
             other => return other.map(drop),
         };
+
         // This query runs as the view's owner, so no name may depend on the caller's search path.
-        let twice = format!(
+        let duplicates_query = format!(
             "SELECT ROW(r.*)::pg_catalog.text FROM ({query}) r WHERE ROW(r.*) IS NOT NULL \
              GROUP BY 1 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1"
         );
-        let Some(Value::Text(row)) = self.first_value(&twice)? else { return Err(violation) };
+        let Some(Value::Text(row)) = self.first_value(&duplicates_query)? else { return Err(violation) };
         let message = format!(
             "new data for materialized view \"{}\" contains duplicate rows without any null columns",
             view.name
@@ -124,6 +131,7 @@ impl Session {
             _ => error,
         })?;
         let shown = RelationName::qualified(&table.schema, &table.name);
+
         if concurrently {
             if !with_data {
                 let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";
@@ -141,38 +149,46 @@ impl Session {
                 return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
             }
         }
+
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
         // The materialized view's query is stored as a hidden view, so select from that. The marker is an SQL comment
         // that tells the analyser the hidden view's id.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
+
         let change = Change::Open { name, anew: !concurrently };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
-        let lifted = allow_owner_to_fill(&mut self.transaction(), &shown)?;
+        let original_protection = allow_owner_to_fill(&mut self.transaction(), &shown)?;
+
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.open_transaction(false)?.deferred.lock().count();
         let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
-        let filled = match (concurrently, with_data) {
-            (true, _) => self.replace_rows(&shown, &query).map(|()| 0),
-            (false, true) => {
-                self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], &[]).await
-            }
-            (false, false) => Ok(0),
+        let filled = if concurrently {
+            self.replace_rows(&shown, &query).map(|()| 0)
+        } else if with_data {
+            self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], &[]).await
+        } else {
+            Ok(0)
         };
+
         // A deferred trigger would run as the user who commits.
         let has_deferred = self.open_transaction(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
         let allowed = if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) };
         self.settings.leave_frames(depth);
+
+        // Errors are raised only now, after the session has got its own role back.
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
         let count = filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
         allowed?;
-        set_protection(&mut self.transaction(), lifted)?;
-        let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
+        set_protection(&mut self.transaction(), original_protection)?;
+
+        let has_key = |view: &catalog::Table| view.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
             let message = format!("could not find suitable unique index on materialized view \"{}\"", table.name);
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let change = Change::Close { name: &shown, query: None, populated: with_data };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         Ok(count)

@@ -41,23 +41,28 @@ use crate::session::settings::identity;
 pub trait UtilityStatement: fmt::Debug + Send + Sync {
     /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>>;
+
     /// Returns whether the statement runs several steps in one transaction. Outside of a transaction block, such a
     /// statement is retried from its start after a conflict.
     fn has_steps(&self) -> bool {
         false
     }
+
     /// Returns whether the statement may compute or block, and so must run on the session's own thread.
     fn needs_thread(&self) -> bool {
         true
     }
+
     /// Returns whether `$n` in the statement is a parameter of what it defines, such as a function.
     fn has_own_parameters(&self) -> bool {
         false
     }
+
     /// Returns false if the statement is sure to fire no event trigger.
     fn may_fire_event_triggers(&self) -> bool {
         self.log_class() == LogClass::Ddl
     }
+
     /// The lowest value of `log_statement` that logs the statement.
     fn log_class(&self) -> LogClass {
         LogClass::Ddl
@@ -79,6 +84,7 @@ impl UtilityStatement for SetConstraints {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(session.set_constraints(self, single))
     }
@@ -102,6 +108,7 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
                 session.settings.clone().set(name, value)?;
                 session.settings_editor().note_ignored_setting(name, value);
             }
+
             if let Self::SystemSetting { name, value } = self
                 && !placement::PARAMETERS.contains(&name.as_str())
             {
@@ -112,6 +119,7 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
                 return session.run_schema_change(SchemaStatement::Role(&checked), single).await;
             }
+
             session.run_schema_change(SchemaStatement::Role(self), single).await
         })
     }
@@ -128,9 +136,11 @@ impl UtilityStatement for SetStatement {
         // The state of `random()` belongs to the session's thread.
         self.assignment.name.as_deref() == Some(SEED)
     }
+
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.settings_editor().run_set(self, single)?;

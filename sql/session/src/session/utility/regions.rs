@@ -29,15 +29,16 @@ use crate::session::{
 impl Session {
     /// Runs a statement with a SPLIT clause. `single` means alone in its message and outside of a transaction.
     pub(crate) async fn split_regions(&mut self, split: &SplitStatement, single: bool) -> SqlResult<RunningStatement> {
-        let (tag, what) = match &split.target {
+        let (tag, command) = match &split.target {
             Target::Table { .. } => ("ALTER TABLE", "ALTER TABLE … SPLIT"),
             Target::Index { .. } => ("ALTER INDEX", "ALTER INDEX … SPLIT"),
             Target::Create(_) => ("CREATE TABLE", "CREATE TABLE … SPLIT"),
         };
         if !single {
-            let message = format!("{what} cannot run inside a transaction block");
+            let message = format!("{command} cannot run inside a transaction block");
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
+
         let table = match &split.target {
             Target::Create(create) => return self.create_split_table(create, split).await,
             Target::Table { name, if_exists } => table_to_split(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
@@ -62,25 +63,20 @@ impl Session {
         with_constant_env(&self.gateway, &self.settings.format, |env| {
             split_keys::keys(&described, None, &split.borders, env)
         })?;
-        let is_there = |session: &Session| {
-            let existing = session.snapshot().table(&described.schema, &described.name).cloned();
-            existing.map(|table: Table| table.id)
-        };
-        let before = is_there(self);
+
+        let existed = self.snapshot().table(&described.schema, &described.name).is_some();
         let created = self
             .run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(create.clone()), "CREATE TABLE"), true)
             .await?;
+
         let snapshot = self.snapshot();
-        match snapshot.table(&described.schema, &described.name).cloned() {
-            Some(table) if before.is_none() => {
-                let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
-                if let Err(error) = self.split_at_keys(keys).await {
-                    let message = format!("the table was created and its regions were not split: {}", error.message);
-                    self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-                }
+        // If the table already existed, IF NOT EXISTS has raised its notice, and nothing is split.
+        if !existed && let Some(table) = snapshot.table(&described.schema, &described.name).cloned() {
+            let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
+            if let Err(error) = self.split_at_keys(keys).await {
+                let message = format!("the table was created and its regions were not split: {}", error.message);
+                self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
             }
-            // The table already existed, and IF NOT EXISTS has raised its notice.
-            _ => {}
         }
         Ok(created)
     }
@@ -144,10 +140,11 @@ fn split_keys_of(
         Target::Index { name, .. } => Some(relation_name(name)?.name),
         Target::Table { .. } | Target::Create(_) => None,
     };
-    let found =
+
+    let borders =
         with_constant_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
-    if let Some(remark) = found.remark {
+    if let Some(remark) = borders.remark {
         outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
     }
-    Ok(found.keys)
+    Ok(borders.keys)
 }

@@ -36,9 +36,11 @@ impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+
     fn may_fire_event_triggers(&self) -> bool {
         true
     }
+
     fn has_steps(&self) -> bool {
         true
     }
@@ -48,6 +50,7 @@ impl UtilityStatement for Reindex {
             check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
             session.transaction().check_not_as_of(TAG)?;
             session.catalog.held().await?;
+
             for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
                 session.reindex(table, indexes.as_deref(), self.concurrently).await?;
                 if single {
@@ -57,6 +60,7 @@ impl UtilityStatement for Reindex {
                     session.wait_for_index_users(table).await?;
                 }
             }
+
             if single {
                 session.commit().await?;
             }
@@ -67,16 +71,19 @@ impl UtilityStatement for Reindex {
 
 /// Fails with 25001 if a form of REINDEX that commits internally is used inside a transaction block.
 fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
+    if single {
+        return Ok(());
+    }
     let message = format!("REINDEX {form} cannot run inside a transaction block");
-    if single { Ok(()) } else { Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message)) }
+    Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
 }
 
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
 /// for an unknown name, 42809 for another kind of relation, and 42501 without MAINTAIN.
 fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
-    let found = catalog.securable_relation(name)?;
+    let relation = catalog.securable_relation(name)?;
     let schema = name.0.as_deref();
-    let table = match (found.class, is_index) {
+    let table = match (relation.class, is_index) {
         (Class::Index, true) => catalog.table_of_index(schema, &name.1),
         (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
         _ => {
@@ -84,7 +91,8 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected}", name.1)));
         }
     };
-    catalog.check_maintain(&found).map(|()| table)
+    catalog.check_maintain(&relation)?;
+    Ok(table)
 }
 
 /// Returns the error of REINDEX CONCURRENTLY for a system table.
@@ -96,14 +104,18 @@ fn system_reindex_error() -> SqlError {
 /// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
 fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
     let index = &codec.descriptor;
-    let kind = match table.exclusions().any(|(excluding, _)| excluding.id == index.id) {
-        true if is_named => {
-            let message = "concurrent index creation for exclusion constraints is not supported";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        true => "exclusion constraint",
-        false if !is_named && !index.public => "invalid",
-        false => return Ok(None),
+    let is_exclusion = table.exclusions().any(|(excluding, _)| excluding.id == index.id);
+    if is_exclusion && is_named {
+        let message = "concurrent index creation for exclusion constraints is not supported";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+
+    let kind = if is_exclusion {
+        "exclusion constraint"
+    } else if !is_named && !index.public {
+        "invalid"
+    } else {
+        return Ok(None);
     };
     let message = format!("cannot reindex {kind} index \"{}.{}\" concurrently, skipping", table.schema, index.name);
     Ok(Some(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message)))
@@ -113,15 +125,18 @@ impl Session {
     /// Rebuilds these indexes of the table `id`, or all for `None`. A table that was dropped meanwhile is skipped.
     async fn reindex(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
         self.open_transaction(false)?;
+        // If another version of the collator computed the table's keys, the whole table is rewritten.
         if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
             let rebuild =
                 analyzer::ddl::Ddl::RebuildKeys(analyzer::ddl::RelationName::qualified(&table.schema, &table.name));
             return self.run_schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
+
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.transaction().lock_tables_for(TAG, |_| vec![(id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
+
         let gateway = Arc::clone(&self.gateway);
         let target = &Target::new(table);
         for index in &target.indexes {
@@ -156,6 +171,7 @@ impl Session {
         if self.snapshot().by_id(id).is_none_or(|table| table.relation_names().count() == 1) {
             return Ok(());
         }
+
         let waiter = self.transaction().locking_txn().await?;
         let gateway = Arc::clone(&self.gateway);
         let lock_request = self.settings.lock_request(TAG);
@@ -172,6 +188,7 @@ impl Session {
                 && table.check_collator_versions().is_ok()
         };
         let Some(table) = self.snapshot().by_id(id).cloned().filter(has_expressions) else { return Ok(()) };
+
         self.open_transaction(false)?;
         let target = &Target::new(table);
         for index in &target.indexes {
@@ -186,6 +203,7 @@ impl Session {
         let table = &target.table;
         let index = &codec.descriptor;
         self.backend.begins_progress(TAG, table.id, index.id);
+
         let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
         let locking = Some(self.transaction().row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
@@ -195,7 +213,10 @@ impl Session {
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
         }
+
         self.transaction().commit_filling(filling).await?;
+
+        // An invalid index is complete now, so it becomes valid when the transaction commits.
         if !index.public {
             let base = self.catalog.of(self.backend.database.id);
             let complete_at = reader.main().read_ts().await?;
@@ -217,14 +238,18 @@ fn indexes_to_rebuild(
 ) -> SqlResult<Vec<TableIndexes>> {
     let catalog = access.snapshot();
     let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
-    let whole = |table: &Table| (table.id, None);
+    let with_all_indexes = |table: &Table| (table.id, None);
     let maintains_all = catalog.acts_as(catalog.user(), catalog::role::MAINTAIN_ALL);
     let check_container = |container: &Securable| if maintains_all { Ok(()) } else { catalog.check_owner(container) };
+
     match &statement.scope {
         scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
             let is_index = matches!(scope, ReindexScope::Index(_));
             let Some(table) = named_table(&catalog, name, is_index)? else {
-                return if statement.concurrently { Err(system_reindex_error()) } else { Ok(Vec::new()) };
+                if statement.concurrently {
+                    return Err(system_reindex_error());
+                }
+                return Ok(Vec::new());
             };
             if table.family.partitioned_by.is_some() {
                 check_not_in_block(single, if is_index { "INDEX" } else { "TABLE" })?;
@@ -233,12 +258,13 @@ fn indexes_to_rebuild(
                 let message = format!("table \"{}\" has no indexes {what}", table.name);
                 access.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
             }
+
             Ok(match table.index_id(&name.1).filter(|_| is_index) {
                 Some(index) => {
                     let tree = catalog::dependency::index_tree(&catalog, table, index);
                     tree.into_iter().map(|(member, member_index)| (member, Some(vec![member_index]))).collect()
                 }
-                None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
+                None => catalog.with_partitions(table.id).into_iter().map(with_all_indexes).collect(),
             })
         }
         ReindexScope::Schema(name) => {
@@ -248,7 +274,7 @@ fn indexes_to_rebuild(
                 let message = "cannot reindex system catalogs concurrently, skipping all";
                 access.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
+            Ok(tables.filter(|table| table.schema == *name).map(with_all_indexes).collect())
         }
         scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
             let is_system = matches!(scope, ReindexScope::System(_));
@@ -260,8 +286,9 @@ fn indexes_to_rebuild(
                 let message = "can only reindex the currently open database";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
+
             check_container(&Securable::database(&access.backend.database))?;
-            Ok(tables.filter(|_| !is_system).map(whole).collect())
+            Ok(tables.filter(|_| !is_system).map(with_all_indexes).collect())
         }
     }
 }

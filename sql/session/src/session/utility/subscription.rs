@@ -43,11 +43,8 @@ impl UtilityStatement for SubscriptionStatement {
 }
 
 fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
-    SqlError::notice(
-        severity,
-        if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS },
-        message,
-    )
+    let sqlstate = if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS };
+    SqlError::notice(severity, sqlstate, message)
 }
 
 /// Returns the ids of the local tables that have the names of published ones. Fails with 42P01 or 42809.
@@ -72,11 +69,15 @@ impl SubscriptionCommand<'_> {
     async fn run(mut self) -> SqlResult<RunningStatement> {
         let SubscriptionCommand { statement, is_autocommit: single, .. } = self;
         self.session.transaction().check_ddl_allowed(SchemaStatement::Subscription(statement, None)).await?;
-        let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
+        let creates_slot = matches!(
+        &statement.action,
+        SubscriptionAction::Create { options, .. } if options.create_slot != Some(false)
+        );
         if creates_slot {
             let command = "CREATE SUBSCRIPTION ... WITH (create_slot = true)";
             self.session.transaction.check_top_level(command, &self.session.backend)?;
         }
+
         self.session.transaction().rebase();
         let object = match (changed(&self.session.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
@@ -89,28 +90,32 @@ impl SubscriptionCommand<'_> {
         };
         let subscription = object.subscription().cloned().unwrap_or_default();
         self.check_subscription(object.id, &subscription).await?;
+
         if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {
             return self.drop_with_slot(object.id, &subscription, slot).await;
         }
         if statement.fetches_tables().is_some() {
             return self.change_with_tables(&subscription, creates_slot).await;
         }
-        let done = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
+
+        let completed = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let hint = "To initiate replication, you must manually create the replication slot, enable the subscription, \
                         and refresh the subscription.";
             let warning = notice(Severity::Warning, "subscription was created, but is not connected");
             self.session.outbox.add_notice(warning.with_hint(hint));
         }
-        Ok(done)
+        Ok(completed)
     }
 
     /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is its result.
     async fn check_subscription(&mut self, id: u32, subscription: &Subscription) -> SqlResult<()> {
         match &self.statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
-                let connector = self.session.node.publishers();
-                connector.into_iter().try_for_each(|connector| connector.check(&subscription.connection))
+                if let Some(connector) = self.session.node.publishers() {
+                    connector.check(&subscription.connection)?;
+                }
+                Ok(())
             }
             SubscriptionAction::Refresh(_) => {
                 self.session.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.session.backend)
@@ -129,8 +134,12 @@ impl SubscriptionCommand<'_> {
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
                 let skipped = Lsn(subscription.skip_lsn);
                 let applied = Lsn(origin.newest_progress(&client).await?.remote_lsn);
-                let message = format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
-                if skipped < applied { Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)) } else { Ok(()) }
+                if skipped < applied {
+                    let message =
+                        format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
+                    return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -156,26 +165,31 @@ impl SubscriptionCommand<'_> {
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
             self.session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
+
         let names = guard.run(publisher.tables(&subscription.publications)).await?;
         let tables = local_tables(&self.session.snapshot(), &names)?;
+
         let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
             let message = format!("created replication slot \"{slot}\" on publisher");
             self.session.outbox.add_notice(notice(Severity::Notice, message));
         }
-        let done = self
+
+        let result = self
             .session
             .run_schema_change(SchemaStatement::Subscription(self.statement, Some(&tables)), self.is_autocommit)
             .await;
-        if let (Err(error), Some(slot)) = (&done, slot)
+
+        // Undo the slot after a failure, unless the subscription may have been committed and then needs it.
+        if let (Err(error), Some(slot)) = (&result, slot)
             && error.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
             self.session.outbox.add_notice(notice(Severity::Warning, message));
         }
-        done
+        result
     }
 
     /// Runs DROP SUBSCRIPTION with its slot. The session holds the origin meanwhile, so that no worker uses the slot.
@@ -194,17 +208,19 @@ impl SubscriptionCommand<'_> {
                  SET (slot_name = NONE) to disassociate it from the slot.",
             )
         })?;
+
         let client = self.session.gateway.client().clone();
         let holder = self.session.view().origin_holder();
         let guard = self.session.guard();
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
+
         let dropped = async {
             if let Some(origin) = &origin {
                 take_over_origin(origin, &client, holder).await?;
             }
             publisher.drop_slot(slot).await
         };
-        let done = match guard.run(Box::pin(dropped)).await {
+        let result = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
                 let message = format!("dropped replication slot \"{slot}\" on publisher");
                 self.session.outbox.add_notice(notice(Severity::Notice, message));
@@ -214,12 +230,13 @@ impl SubscriptionCommand<'_> {
             }
             Err(error) => Err(error),
         };
+
         if let Some(origin) = &origin
             && let Err(error) = origin.release(&client, holder).await
         {
             tracing::debug!(%error, "the origin of a subscription was not released");
         }
-        done
+        result
     }
 }
 
@@ -239,14 +256,16 @@ pub(crate) async fn change_subscription(
         pending.drop_object(object.id);
         return Ok(statement.tag());
     }
+
     if matches!(statement.action, SubscriptionAction::Create { .. }) {
         object.id = access.gateway.new_ids(1).await?;
         origin::create(&txn, &origin_name(object.id)).await?;
         state::create(&txn, object.id).await?;
     }
+
     if let Some((tables, copies)) = tables.zip(statement.fetches_tables()) {
-        state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready })
-            .await?;
+        let phase = if copies { TablePhase::Waiting } else { TablePhase::Ready };
+        state::set_tables(&txn, object.id, tables, phase).await?;
     }
     pending.put_object(Arc::new(object));
     Ok(statement.tag())
@@ -259,10 +278,12 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
     if oid == Some(0) {
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
     }
+
     let mut ids = Vec::from_iter(view.catalog.current().subscriptions().map(|(object, _)| object.id));
     ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
     let client = view.gateway.client().clone();
     let reset_us = view.gateway.now_us();
+
     for id in ids {
         let reset = |report: &mut Report| {
             report.apply_errors = 0;
@@ -285,9 +306,10 @@ async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionR
         {
             client.signal(SignalRequest { pid: former.pid, terminate: true, ..SignalRequest::default() }).await?;
         }
+
         match origin.change(client, former, |progress| progress.holder = Some(holder)).await {
             Err(error) if error.sqlstate == SqlState::OBJECT_IN_USE && attempts_left > 0 => attempts_left -= 1,
-            taken => return taken.map(drop),
+            result => return result.map(drop),
         }
     }
 }

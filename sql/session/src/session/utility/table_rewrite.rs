@@ -62,6 +62,7 @@ fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
         new.columns.iter().any(|other| other.id == column.id && other.column_type == column.column_type)
     };
     let has_new_column = new.visible().any(|(_, column)| old.columns.iter().all(|other| other.id != column.id));
+
     old.visible().any(|(at, _)| is_read(at) && !is_kept(at))
         || (has_new_column && old.visible().all(|(at, _)| is_read(at)))
 }
@@ -69,11 +70,14 @@ fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
 /// Returns the ids of the tables that a query may write, also by the actions of foreign keys.
 fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
     let targets = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
-    let mut next = Vec::from_iter(targets.map(|(id, _)| *id));
+    let mut to_visit = Vec::from_iter(targets.map(|(id, _)| *id));
+
     let mut written = BTreeSet::new();
-    while let Some(id) = next.pop() {
-        if let Some(table) = query.catalog().by_id(id).filter(|_| written.insert(id)) {
-            next.extend(table.family.referrers.iter().chain(&table.family.children).copied());
+    while let Some(id) = to_visit.pop() {
+        if let Some(table) = query.catalog().by_id(id)
+            && written.insert(id)
+        {
+            to_visit.extend(table.family.referrers.iter().chain(&table.family.children).copied());
         }
     }
     written
@@ -84,6 +88,7 @@ fn has_same_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
     fn are_same<T>(old: &[Arc<T>], new: &[Arc<T>]) -> bool {
         old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr))
     }
+
     let [old_protections, new_protections] =
         [old, new].map(|changes| changes.protections.values().map(|change| &change.after));
     are_same(&old.put, &new.put)
@@ -126,6 +131,7 @@ impl RoutineState {
             let refusal = |what: &str, table: &TableDescriptor| {
                 Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
             };
+
             for node in plan.nodes() {
                 if let NodeKind::Scan(scan) = &*node.kind
                     && let Some(new) = altered(scan.table.id)
@@ -134,6 +140,7 @@ impl RoutineState {
                     return refusal("reading the changed columns of", new);
                 }
             }
+
             if rewrites.is_under_way
                 && let Some(table) = written_tables(query).into_iter().find_map(altered)
             {
@@ -162,16 +169,17 @@ impl Session {
         let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
         let position = frame.and_then(|frame| frame.rewrites.queue.iter().position(|(oid, _)| *oid == oids::of(table)));
         let Some(position) = position else { return Ok(()) };
+
         let before = self.open_transaction(false)?.pending.clone();
         self.fire_rewrites(position + 1)?;
         let after = self.open_transaction(false)?.pending.clone();
+
         let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
-        if has_same_changes(old, new) {
-            Ok(())
-        } else {
-            Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables"))
+        if !has_same_changes(old, new) {
+            return Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables"));
         }
+        Ok(())
     }
 
     /// Fires the events that are left after the command has run.
@@ -186,14 +194,18 @@ impl EventTriggerRunner<'_> {
     /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
     /// error of the command that does not depend on rows.
     pub(crate) async fn begin_rewrites(&mut self) -> SqlResult<()> {
-        let found = match AlterStoredType::of(self.parsed.text()) {
+        let rewrites = match AlterStoredType::of(self.parsed.text()) {
             Some(alter) => self.rewrites_of_type(&alter).await?,
             None => self.rewrites_of_table().await?,
         };
-        let Some((queue, dry_run)) = found else { return Ok(()) };
-        dry_run.notices.iter().for_each(|notice| self.session.backend.notice(notice.clone()));
+        let Some((queue, dry_run)) = rewrites else { return Ok(()) };
+
+        for notice in &dry_run.notices {
+            self.session.backend.notice(notice.clone());
+        }
         self.session.transaction.routines.command_frame()?.rewrites =
             RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
+
         self.session.fire_rewrites(1)?;
         self.session.transaction.routines.command_frame()?.rewrites.is_under_way = true;
         Ok(())
@@ -207,6 +219,7 @@ impl EventTriggerRunner<'_> {
         let Ddl::AlterTable(alter) = &*ddl else { return Ok(None) };
         let statement = SchemaStatement::Ddl(&ddl, self.parsed.text());
         self.session.transaction().begin_schema_change(statement).await?;
+
         let catalog = self.session.snapshot();
         let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
         let zone = &self.session.settings.format.time_zone;
@@ -215,6 +228,7 @@ impl EventTriggerRunner<'_> {
         if rewrites.is_empty() {
             return Ok(None);
         }
+
         self.session.check_tables_not_in_use(Some(&*ddl), &catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
         Ok(Some((rewrites.into(), self.session.dry_run(statement).await?)))
     }
@@ -229,6 +243,7 @@ impl EventTriggerRunner<'_> {
         if !alter.alters_typed_tables(&self.session.snapshot()) {
             return Ok(None);
         }
+
         let dry_run = self.session.dry_run(statement).await?;
         let catalog = self.session.snapshot();
         let session_snapshot = self.session.view().session_snapshot();

@@ -29,6 +29,7 @@ impl Session {
         let mut emptied = tables(OnCommit::DeleteRows);
         let dropped = tables(OnCommit::Drop);
         emptied.retain(|table| table.family.partitioned_by.is_none());
+
         let open = self.open_transaction(false)?;
         // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
         // `read_only` is safe, because no more statements follow.
@@ -37,19 +38,22 @@ impl Session {
             open.txn.as_ref().is_some_and(|txn| txn.may_have_written(&table.rows()))
                 || open.pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
         };
+        // If the transaction has written none of these tables, there is nothing to delete.
         if !emptied.iter().any(is_written) {
             emptied.clear();
         }
+
         if !dropped.is_empty() {
             let request = cascading_drop(dropped.iter().map(|table| table.address()));
-            let notices = self.outbox.notice_count();
+            let notice_count = self.outbox.notice_count();
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
-            self.outbox.truncate_notices(notices);
+            self.outbox.truncate_notices(notice_count);
         }
-        let now = self.snapshot();
-        let left = Vec::from_iter(emptied.iter().filter_map(|table| now.by_id(table.id)));
-        for table in &left {
-            let mut children = table.family.referrers.iter().filter_map(|id| now.by_id(*id));
+
+        let after_drop = self.snapshot();
+        let remaining = Vec::from_iter(emptied.iter().filter_map(|table| after_drop.by_id(table.id)));
+        for table in &remaining {
+            let mut children = table.family.referrers.iter().filter_map(|id| after_drop.by_id(*id));
             if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
                 let child = &child.name;
                 let parent = &table.name;
@@ -59,12 +63,16 @@ impl Session {
                 )));
             }
         }
+
         let tables = Vec::from_iter(
-            left.iter().map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
+            remaining
+                .iter()
+                .map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
         );
         if tables.is_empty() {
             return Ok(());
         }
+
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.settings_editor().enter_frame(&[], Some(POSTGRES_OID))?;
@@ -87,16 +95,20 @@ impl Session {
         let single = !self.transaction.in_block();
         let members = catalog.members_of(schema).into_iter();
         let request = cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
-        let notices = self.outbox.notice_count();
         if request.named.is_empty() {
             return;
         }
+
+        // The cleanup also runs in a read-only transaction, and the client gets none of its notices.
+        let notice_count = self.outbox.notice_count();
         let was_read_only = self.open_transaction(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
         if let Err(error) = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
-        self.transaction.as_open_mut().into_iter().for_each(|open| open.read_only = was_read_only);
-        self.outbox.truncate_notices(notices);
+        if let Some(open) = self.transaction.as_open_mut() {
+            open.read_only = was_read_only;
+        }
+        self.outbox.truncate_notices(notice_count);
     }
 }
 
@@ -116,12 +128,14 @@ impl SqlNode {
         if schemas.is_empty() {
             return Ok(());
         }
+
         let stores = self.gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
         let answers = self.gateway.client().gateways().await?;
         let mut members = stores.filter(|store| store.state() != StoreState::Removed);
         if !members.all(|store| answers.iter().any(|(id, answer)| id.0 == store.id && answer.gateway_id != 0)) {
             return Ok(());
         }
+
         for (database, schema) in schemas {
             if owner_gateway_id(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
                 let mut session = self.superuser_session(&database)?;
