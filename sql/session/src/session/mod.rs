@@ -227,6 +227,7 @@ impl Session {
             deadline: None,
             names: NameResolution::default(),
         };
+
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
         session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
@@ -267,12 +268,16 @@ impl Session {
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
         let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
+
         self.active = ActiveWork::Nothing;
         self.copy_in = None;
-        (self.transaction.active_queries, self.transaction.fills) = Default::default();
+        self.transaction.active_queries = Vec::new();
+        self.transaction.fills = Default::default();
         self.settings.leave_frames(0);
         self.portals.close_unheld();
         self.rollback();
+
+        // A transaction block stays failed until the client ends it.
         if let Some(modes) = modes {
             self.transaction.state = transaction::TransactionState::Failed { explicit: true, resumable: None, modes };
         }
@@ -290,22 +295,27 @@ impl Session {
     pub fn node(&self) -> &Arc<SqlNode> {
         &self.node
     }
+
     /// Returns the state that the sessions of this node share.
     pub fn gateway(&self) -> &Arc<Gateway> {
         &self.gateway
     }
+
     /// Returns the memory pool and the temporary files of the session's statements.
     pub fn spill_space(&self) -> table::spill::SpillSpace {
         self.transaction.cumulative.spill.clone()
     }
+
     /// Returns whether a transaction is open and has not failed, be it a block or an implicit one.
     pub fn has_open_transaction(&self) -> bool {
         matches!(self.transaction.state, TransactionState::Open(_))
     }
+
     /// Returns the transaction status.
     pub fn status(&self) -> TransactionStatus {
         self.transaction.status()
     }
+
     /// Returns a future that yields a fatal error after the idle timeout: 25P03 in a transaction, 57P05 outside. `None`
     /// if no timeout is set.
     pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
@@ -324,33 +334,40 @@ impl Session {
             TransactionStatus::InTransaction => SessionState::IdleInTransaction,
             TransactionStatus::Failed => SessionState::IdleInFailedTransaction,
         };
+
         thread::note_ready_for_query();
         self.backend.cancel.memory().end_statement();
         self.backend.rests(state, self.gateway.now_us());
         status
     }
+
     /// Returns the part of the session's state that other sessions can access.
     pub fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }
+
     /// Returns a token with which another task can cancel the running statement or terminate the session.
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
     }
+
     /// Returns the current settings for the client's socket.
     pub fn connection_settings(&self) -> ConnectionSettings {
         self.settings.connection
     }
+
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {
         self.settings.parsed.client_encoding
     }
+
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
         let mut notices = self.outbox.take_notices(&self.backend);
         notices.retain(|notice| self.settings.shows_severity(notice.severity));
         notices
     }
+
     /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns
     /// all settings that are reported to clients.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
@@ -360,6 +377,7 @@ impl Session {
         }
         changes
     }
+
     /// Ends the session: rolls back any open transaction, and drops the session's temporary objects. Merely dropping
     /// the `Session` rolls back too, but leaves the temporary objects.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
@@ -368,6 +386,8 @@ impl Session {
             self.copy_in = None;
             self.portals.clear();
             self.rollback();
+
+            // The cleanup has a time limit of its own, instead of the client's timeouts.
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;
             self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
@@ -386,12 +406,13 @@ impl Session {
 
     /// Counts a session that ends without its client's request: by the fatal `error`, or else by a lost connection.
     pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
-        self.transaction.cumulative.counters.count_event(match error {
+        let counter = match error {
             None => Counter::AbandonedSessions,
             Some(error) if error.sqlstate == SqlState::CONNECTION_FAILURE => Counter::AbandonedSessions,
             Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
             Some(_) => Counter::FatalSessions,
-        });
+        };
+        self.transaction.cumulative.counters.count_event(counter);
     }
 }
 

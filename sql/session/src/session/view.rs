@@ -56,6 +56,7 @@ impl SessionView<'_> {
     pub(crate) fn search_path_and_role(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
         let actor = self.settings.session_roles();
         let user = catalog.roles().name_of(actor.user);
+
         let mut path = Vec::new();
         let mut temporary_at = 0;
         let mut builtins_at = None;
@@ -73,15 +74,19 @@ impl SessionView<'_> {
                 path.push(name.clone());
             }
         }
+
         let begins_with_builtins = builtins_at == Some(0) && !begins_with_temporary;
         let has_temporary = creating || self.names.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let database = self.backend.database.id;
         let builtins_at = builtins_at.unwrap_or(0);
+
+        // A partition whose DETACH began after the transaction's snapshot is still a partition for it.
         let snapshot_partitions = self.transaction.catalog_at_snapshot(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
         });
+
         SearchPathAndRole {
             database,
             path: path.into(),
@@ -135,11 +140,13 @@ impl SessionView<'_> {
     pub(crate) fn shared_session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> Arc<pg::SessionSnapshot> {
         let generation = self.settings.generation;
         let start = values::to_epoch(self.now_us());
+
         let mut views = self.names.views.lock();
         let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
         let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
+
         session_snapshot.take_if(|(cached_generation, _)| *cached_generation != generation);
         let (_, session_snapshot) =
             session_snapshot.get_or_insert_with(|| (generation, Arc::new(self.session_snapshot_in(catalog))));
@@ -149,46 +156,46 @@ impl SessionView<'_> {
         Arc::clone(session_snapshot)
     }
 
+    /// Returns `catalog` as seen with the session's search path and user, from the session's cache if possible.
     fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let older = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
+        let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older_version| older_version.version);
         let path = self.settings.search_path();
-        let session = (self.settings.session_roles(), self.names.has_temporary, older);
+        let session_key = (self.settings.session_roles(), self.names.has_temporary, older_version);
+
         let mut views = self.names.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
         let is_same = |cached: &CachedCatalogView| {
-            cached.session_key == session && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
+            cached.session_key == session_key && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
         };
-        if let Some(at) = views.iter().position(is_same) {
-            views[..=at].rotate_right(1);
+        if let Some(index) = views.iter().position(is_same) {
+            views[..=index].rotate_right(1);
             return Arc::clone(&views[0].view);
         }
+
         views.truncate(MAX_VIEWS - 1);
         let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
         let schemas = pg::authority::Authority::schemas(&*view).into();
-        let path = Arc::clone(path);
-        views.insert(
-            0,
-            CachedCatalogView {
-                session_snapshot: None,
-                schemas,
-                catalog,
-                search_path: path,
-                session_key: session,
-                view: Arc::clone(&view),
-            },
-        );
+        let search_path = Arc::clone(path);
+        let cached = CachedCatalogView {
+            catalog,
+            search_path,
+            session_key,
+            view: Arc::clone(&view),
+            schemas,
+            session_snapshot: None,
+        };
+        views.insert(0, cached);
         view
     }
 
     /// The catalog as this session's statements see it.
     pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        self.catalog_view(match &self.transaction.state {
-            TransactionState::Open(open) => match &open.pending {
-                Some(pending) => Arc::clone(&pending.catalog),
-                None => self.catalog.of(self.backend.database.id),
-            },
-            _ => self.catalog.of(self.backend.database.id),
-        })
+        if let TransactionState::Open(open) = &self.transaction.state
+            && let Some(pending) = &open.pending
+        {
+            return self.catalog_view(Arc::clone(&pending.catalog));
+        }
+        self.catalog_view(self.catalog.of(self.backend.database.id))
     }
 
     /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
@@ -218,8 +225,9 @@ impl SessionView<'_> {
             TransactionState::Open(open) => (open.read_only, open.deferrable),
             _ => (settings.parsed.default_read_only, settings.parsed.default_deferrable),
         };
-        let shown = |truth| if truth { "on" } else { "off" };
-        let values = [self.transaction.isolation(self.settings)?.name(), shown(read_only), shown(deferrable)];
+
+        let on_or_off = |is_on| if is_on { "on" } else { "off" };
+        let values = [self.transaction.isolation(self.settings)?.name(), on_or_off(read_only), on_or_off(deferrable)];
         for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
             if settings.show(name)? != value {
                 settings.set_unchecked(name, value.to_owned());

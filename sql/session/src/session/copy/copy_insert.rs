@@ -53,22 +53,20 @@ impl CopyInsert {
     pub fn new(view: &SessionView<'_>, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let columns = columns_of(table, &copy.what.columns)?;
         let rows = RowStore::new(&view.transaction.cumulative.spill);
-        let preview =
+        let compiled_condition =
             copy.what.condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
-        let table = Arc::clone(table);
-        let accepted_rows = 0;
-        let excluded_rows = 0;
         let mut insert = CopyInsert {
-            table,
+            table: Arc::clone(table),
             columns,
             condition: copy.what.parsed_condition.clone(),
             rows,
-            compiled_condition: preview,
-            accepted_rows,
-            excluded_rows,
+            compiled_condition,
+            accepted_rows: 0,
+            excluded_rows: 0,
             has_defaults: copy.layout.default.as_ref().map(|_| Vec::new()),
             skipped_rows: copy.layout.tolerance.map(|_| 0),
         };
+
         let (_, has_defaults) = insert.analyze(view, false)?;
         insert.has_defaults = insert.has_defaults.and(Some(has_defaults));
         Ok(insert)
@@ -77,15 +75,16 @@ impl CopyInsert {
     /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
     pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
         let has_marker = row[self.columns.len()..].iter().any(|flag| matches!(flag, Datum::Bool(true)));
-        let Some(preview) = self.compiled_condition.as_ref().filter(|_| !has_marker) else {
+        let Some(condition) = self.compiled_condition.as_ref().filter(|_| !has_marker) else {
             self.accepted_rows += u64::from(self.condition.is_none());
             return;
         };
-        let mut whole = vec![Datum::Null; self.table.columns.len()];
+
+        let mut table_row = vec![Datum::Null; self.table.columns.len()];
         for (at, datum) in self.columns.iter().zip(row) {
-            whole[*at] = datum.clone();
+            table_row[*at] = datum.clone();
         }
-        match preview.eval(&whole, settings) {
+        match condition.eval(&table_row, settings) {
             Ok(Datum::Bool(true)) => self.accepted_rows += 1,
             Ok(_) => self.excluded_rows += 1,
             // The INSERT reports the error.
@@ -98,25 +97,28 @@ impl CopyInsert {
     pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
         let typed = row.iter().zip(&self.columns);
         let typed = typed.map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
-        let mut stored = typed.collect::<SqlResult<Vec<_>>>()?;
+        let mut stored_row = typed.collect::<SqlResult<Vec<_>>>()?;
+
+        // With the option DEFAULT, a flag for each column follows the values. With ON_ERROR, the skip flag comes last.
         let flags = row[self.columns.len()..].iter().map(|flag| matches!(flag, Datum::Bool(true)));
         for ((is_marked, has_default), at) in flags.zip(self.has_defaults.iter().flatten()).zip(&self.columns) {
             if is_marked && !has_default {
                 return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "unexpected default marker in COPY data")
                     .with_detail(format!("Column \"{}\" has no default value.", self.table.columns[*at].name)));
             }
-            stored.push(Value::Bool(is_marked));
+            stored_row.push(Value::Bool(is_marked));
         }
-        stored.extend(self.skipped_rows.map(|_| Value::Bool(false)));
-        self.rows.push(&stored)
+
+        stored_row.extend(self.skipped_rows.map(|_| Value::Bool(false)));
+        self.rows.push(&stored_row)
     }
 
     /// Buffers a line that ON_ERROR skips.
     pub fn push_skipped(&mut self) -> SqlResult<()> {
         self.skipped_rows = self.skipped_rows.map(|count| count + 1);
-        let mut stored = vec![Value::Null; self.columns.len() + self.has_defaults.as_ref().map_or(0, Vec::len)];
-        stored.push(Value::Bool(true));
-        self.rows.push(&stored)
+        let mut stored_row = vec![Value::Null; self.columns.len() + self.has_defaults.as_ref().map_or(0, Vec::len)];
+        stored_row.push(Value::Bool(true));
+        self.rows.push(&stored_row)
     }
 
     /// Runs the INSERT, and returns the number of rows that it has stored.
@@ -125,6 +127,7 @@ impl CopyInsert {
         while !session.transaction().lock_query(&query)? {
             query = self.analyze(&session.view(), true)?.0;
         }
+
         let received_rows = self.rows.len() as u64 - self.skipped_rows.unwrap_or(0);
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
@@ -135,6 +138,7 @@ impl CopyInsert {
             session.backend.set_copied_rows(writes.row_count, received_rows.saturating_sub(writes.input_rows));
             running.finish(session)
         });
+
         session.transaction().return_unused_values().and(count.map_err(SqlError::without_position))
     }
 
@@ -152,6 +156,7 @@ impl CopyInsert {
             has_skip_flag: self.skipped_rows.is_some(),
             has_rows,
         };
+
         let text = self.condition.as_ref().map_or("COPY", |(_, text)| text);
         let analyzed = Analyzer::new(&catalog.shared(), &session_snapshot).copy_from(&copy);
         let (analysis, has_defaults) = analyzed.map_err(|error| SqlError::located(error, text))?;

@@ -22,6 +22,7 @@ pub(crate) fn view_as_table(view: &Object, snapshot: &CatalogSnapshot) -> SqlRes
             .ok_or_else(|| SqlError::unsupported("COPY into a view's column of this type"))?;
         columns.push(ColumnDescriptor::new(id, column.name.clone(), ColumnType { pg_type, type_mod: column.typmod }));
     }
+
     let table = TableDescriptor::new(view.id, view.name.as_str(), columns, Vec::new());
     Ok(Arc::new(TableDescriptor { schema: view.schema.clone(), ..table }))
 }
@@ -41,6 +42,7 @@ pub(crate) fn copy_refusal(
             return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));
         }
     }
+
     if !copy.layout.freezes {
         return Ok(None);
     }
@@ -48,12 +50,17 @@ pub(crate) fn copy_refusal(
         let message = "cannot perform COPY FREEZE on a partitioned table";
         return Ok(Some(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
     }
+
     let open = access.open(false)?;
     let is_new = |pending: &Option<Arc<PendingDdl>>| {
         pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
     };
     let is_allowed = is_new(&open.pending) && !open.savepoints.last().is_some_and(|last| is_new(&last.schema.pending));
+    if is_allowed {
+        return Ok(None);
+    }
+
     let message =
         "cannot perform COPY FREEZE because the table was not created or truncated in the current subtransaction";
-    Ok((!is_allowed).then(|| SqlError::new(SqlState("55000"), message)))
+    Ok(Some(SqlError::new(SqlState("55000"), message)))
 }

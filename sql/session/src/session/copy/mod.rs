@@ -153,8 +153,9 @@ impl CopyOut {
                         return Ok(Some(Step::CopyOut(self.format)));
                     }
                     CopyOutStage::Rows => {
-                        let mut most = matches!(self.writer, CopyOutWriter::Rows(_)).then_some(ROWS_AT_ONCE as u64);
-                        let data = match session.advance_portal(&mut self.query, &mut most).await? {
+                        let mut row_limit =
+                            matches!(self.writer, CopyOutWriter::Rows(_)).then_some(ROWS_AT_ONCE as u64);
+                        let data = match session.advance_portal(&mut self.query, &mut row_limit).await? {
                             Some(Step::Rows(batch)) => {
                                 session.backend.progresses(batch.len(), 0);
                                 self.write(Some(&batch))?
@@ -164,6 +165,7 @@ impl CopyOut {
                                 self.write(None)?
                             }
                         };
+
                         if let Some(data) = data {
                             session.backend.progresses(0, data.iter().map(|message| message.len()).sum());
                             return Ok(Some(Step::CopyData(data)));
@@ -207,12 +209,14 @@ impl CopyIn {
         self.parse_rows(&mut session.transaction()).await
     }
 
+    /// Parses the complete lines that have arrived, and stores their rows whenever a batch is full.
     async fn parse_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         access.backend.cancel.check()?;
         if let CopyInSink::Refusal(error) = &self.sink {
             return Err(error.clone());
         }
-        let mut read = 0;
+
+        let mut row_count = 0;
         while let Some(line) = self.input.next_row()? {
             match (line, &mut self.sink) {
                 (InputLine::Row(row), CopyInSink::Insert(insert)) => {
@@ -220,7 +224,7 @@ impl CopyIn {
                     insert.push(&row).map_err(|error| self.input.in_line(error))?;
                 }
                 (InputLine::Row(row), _) => {
-                    read += 1;
+                    row_count += 1;
                     self.rows.push(row);
                     self.line_numbers.push(self.input.line_number());
                 }
@@ -233,19 +237,27 @@ impl CopyIn {
                     }
                 }
             }
+
             if self.rows.len() + self.skipped.positions.len() >= self.batch_size() {
                 self.store_rows(access).await?;
             }
         }
+
         match &self.sink {
             CopyInSink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
-            _ => access.backend.progresses(read, 0),
+            _ => access.backend.progresses(row_count, 0),
         }
-        if self.unstored_bytes > BYTES_AT_ONCE { self.store_rows(access).await } else { Ok(()) }
+
+        if self.unstored_bytes > BYTES_AT_ONCE {
+            self.store_rows(access).await?;
+        }
+        Ok(())
     }
 
     /// Decides whether COPY FROM writes files, runs or the write buffer. Called before any row is stored.
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+        debug_assert_eq!(self.count, 0, "the sink is chosen before any row is stored");
+
         let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
         let mut writer = None;
         if has_many || self.rows.len() >= MIN_LOAD_ROWS {
@@ -256,6 +268,7 @@ impl CopyIn {
             let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
             writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
         }
+
         if let Some(LoadWriter::Files(files)) = &writer {
             self.target = files.target().clone();
         }
@@ -268,32 +281,37 @@ impl CopyIn {
         if matches!(self.sink, CopyInSink::Undecided) {
             self.choose_sink(access).await?;
         }
-        let stored = self.write_rows(access).await;
+
+        let outcome = self.write_rows(access).await;
         self.rows.clear();
         self.line_numbers.clear();
         self.skipped.positions.clear();
         self.unstored_bytes = 0;
-        stored
+        outcome
     }
 
+    /// Fills in row ids and sequence values, writes the parsed rows to the sink, and queues their constraint checks.
     async fn write_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         let is_line_by_line = self.batch_size() == 1 && self.rows.len() == 1;
         let rows = &mut self.rows;
         if rows.is_empty() && self.skipped.positions.is_empty() {
             return Ok(());
         }
+
         self.count += rows.len() as u64;
         if let Some(at) = self.target.table.row_id() {
             for row in rows.iter_mut() {
                 row[at] = Datum::Int8(access.gateway.row_ids().next().await?);
             }
         }
-        for (at, sequence, stored) in &self.sequence_columns {
+        // Skipped lines use up sequence values too.
+        for (at, sequence, cast) in &self.sequence_columns {
             let values = access.backend.sequences.next(sequence, rows.len() + self.skipped.positions.len()).await?;
             for (row, value) in rows.iter_mut().zip(self.skipped.without_skipped(values)) {
-                row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
+                row[*at] = cast.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
+
         match &mut self.sink {
             CopyInSink::Bulk(writer) if is_line_by_line => {
                 self.input.skip_checks();
@@ -306,6 +324,7 @@ impl CopyIn {
                 let insert = async {
                     for (row, line) in rows.iter().zip(&self.line_numbers) {
                         let Err(error) = writer.insert(row, *line, &self.settings).await else { continue };
+                        // A duplicate key is found by sorting, so it need not be in this line.
                         let own_line = (error.sqlstate != SqlState::UNIQUE_VIOLATION).then_some(*line);
                         return Err(at_line(error, &self.target.table, writer.failed_row().or(own_line)));
                     }
@@ -315,29 +334,33 @@ impl CopyIn {
             }
             _ => write_to_buffer(access, &self.target, rows).await?,
         }
+
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
             let state = access.constraint_state(LABEL)?;
             let (reader, _) = access.reader().await?;
-            let integrity = ConstraintEnforcer { reader: &reader, state: &state };
-            rows.iter().try_for_each(|row| {
-                integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
-            })?;
+            let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
+            for row in rows.iter() {
+                enforcer.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))?;
+            }
         }
         Ok(())
     }
 
+    /// Stores the remaining rows after the end of the input, and runs the constraint checks.
     async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
         if let Some(file) = self.parquet.as_mut().and_then(|parquet| parquet.received.take()) {
             self.read_parquet(file, session).await?;
         }
+
         self.input.finish();
         self.parse_rows(&mut session.transaction()).await?;
         self.store_rows(&mut session.transaction()).await?;
+
         match std::mem::replace(&mut self.sink, CopyInSink::Buffer) {
             CopyInSink::Bulk(mut writer) => {
-                let finished = session.guard().run(writer.finish()).await;
-                finished.map_err(|error| at_line(error, &self.target.table, writer.failed_row()))?;
+                let outcome = session.guard().run(writer.finish()).await;
+                outcome.map_err(|error| at_line(error, &self.target.table, writer.failed_row()))?;
             }
             CopyInSink::Insert(insert) => {
                 gateway::thread::enter().await?;
@@ -345,6 +368,7 @@ impl CopyIn {
             }
             CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
+
         session.outbox.add_notices(self.skipped.summary());
         staging::end_load(&mut session.transaction(), &mut self.checks, LABEL).await
     }
@@ -370,6 +394,7 @@ impl Session {
                     running.tag = CommandTag::Fixed(format!("COPY {}", count?));
                 }
             }
+
             running.is_autocommit = single;
             Ok(running)
         })
@@ -379,17 +404,20 @@ impl Session {
     async fn prepare_copy_query(&mut self, copy: &CopyStatement) -> SqlResult<(Portal, Option<Table>)> {
         self.open_transaction(false)?;
         self.catalog.held().await?;
+
         let (text, table) = match &copy.what.table {
             None => (copy.what.query.clone(), None),
             Some(table) => table_query(&self.snapshot(), table, &copy.what.columns)?,
         };
-        let placed = |error| in_query(copy, error);
-        check_no_parameters(&text).map_err(placed)?;
-        let command = parse_one(&text).map_err(placed)?;
+
+        let locate = |error| in_query(copy, error);
+        check_no_parameters(&text).map_err(locate)?;
+        let command = parse_one(&text).map_err(locate)?;
         if matches!(command, Command::Utility(_)) {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
-        let prepared = self.preparer().prepare_command(text, command, Vec::new()).map_err(placed)?;
+        let prepared = self.preparer().prepare_command(text, command, Vec::new()).map_err(locate)?;
+
         // Mark the query as simple-protocol, so that replanning is allowed to change its result columns.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
@@ -401,6 +429,7 @@ impl Session {
             let message = "COPY query must have a RETURNING clause";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         match copy.layout.kind {
             Kind::Binary => query.formats = vec![Format::Binary],
             Kind::Parquet => query.request_batches(),
@@ -411,8 +440,9 @@ impl Session {
 
     async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
         let (mut query, table) = self.prepare_copy_query(copy).await?;
-        let started = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
-        query.progress = PortalState::Running(Box::new(started));
+        let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+        query.progress = PortalState::Running(Box::new(running));
+
         let fields = query.plan.fields.as_deref().unwrap_or_default();
         let writer = if copy.layout.kind == Kind::Parquet {
             let encoder = Field::encoder(fields);
@@ -420,55 +450,55 @@ impl Session {
             CopyOutWriter::Parquet(Box::new(encoder), Some(Box::new(file)))
         } else {
             let columns = fields.iter().map(|field| (field.name.clone(), field.column_type));
-            CopyOutWriter::Rows(Box::new(RowWriter::new(
-                columns,
-                table.as_deref(),
-                &copy.layout,
-                &self.settings.format,
-            )?))
+            let rows = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
+            CopyOutWriter::Rows(Box::new(rows))
         };
+
         let binary = matches!(copy.layout.kind, Kind::Binary | Kind::Parquet);
         let format = CopyFormat { columns: fields.len() as i16, binary };
         self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
         Ok(CopyOut { query, writer, format, stage: CopyOutStage::Response, count: 0 })
     }
 
+    /// Locks the table of a COPY FROM, chooses how to store its rows, and makes the session wait for the input.
     async fn begin_copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<RowSource> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
         self.catalog.held().await?;
         let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;
+
         let now_us = self.open_transaction(false)?.now_us;
         let target = Target::new(Arc::clone(&table));
         let settings = self.view().timed_settings();
+
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
         let has_expressions = copy.what.condition.is_some() || copy.layout.default.is_some();
-        let inserts = stores_no_rows || snapshot.computes_rows(table.id) || has_expressions;
+        let needs_executor = stores_no_rows || snapshot.computes_rows(table.id) || has_expressions;
         let refusal = copy_target::copy_refusal(&mut self.transaction(), &table, copy, &snapshot)?;
-        let (mut input, sink) = match inserts {
-            _ if let Some(error) = &refusal => {
-                (Input::of_values(&table, copy, &settings)?, CopyInSink::Refusal(error.clone()))
-            }
-            true => (
-                Input::of_values(&table, copy, &settings)?,
-                CopyInSink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?)),
-            ),
-            false => (
-                Input::new(target.clone(), copy, &settings, now_us)?,
-                staging::begin_load(&mut self.transaction(), &table, false)
-                    .await?
-                    .map_or(CopyInSink::Undecided, CopyInSink::Bulk),
-            ),
+        let mut input = if refusal.is_some() || needs_executor {
+            Input::of_values(&table, copy, &settings)?
+        } else {
+            Input::new(target.clone(), copy, &settings, now_us)?
         };
+        let sink = if let Some(error) = &refusal {
+            CopyInSink::Refusal(error.clone())
+        } else if needs_executor {
+            CopyInSink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?))
+        } else {
+            let writer = staging::begin_load(&mut self.transaction(), &table, false).await?;
+            writer.map_or(CopyInSink::Undecided, CopyInSink::Bulk)
+        };
+
         input.names = NameParser::new(&table, &snapshot).map(|names| (names, self.view().session_snapshot()));
-        let sequence = |(at, stored): &(usize, Scalar)| {
+        let sequence = |(at, cast): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
             snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
-            Ok((*at, Sequence::clone(sequence), stored.clone()))
+            Ok((*at, Sequence::clone(sequence), cast.clone()))
         };
         let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
+
         let space = &self.transaction.cumulative.spill;
         let mut checks = EventQueue::new(space);
         if matches!(sink, CopyInSink::Bulk(_)) {
@@ -477,6 +507,7 @@ impl Session {
         }
         let parquet =
             (copy.layout.kind == Kind::Parquet).then(|| ParquetInput::new(copy, &table, space)).transpose()?;
+
         self.copy_in = Some(Box::new(CopyIn {
             target,
             input,
@@ -503,48 +534,47 @@ impl Session {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
             self.backend.progresses(0, data.len());
-            let fed = match copy.parquet.as_mut().and_then(|parquet| parquet.received.as_mut()) {
+            let outcome = match copy.parquet.as_mut().and_then(|parquet| parquet.received.as_mut()) {
                 Some(file) => self.backend.cancel.check().and_then(|()| file.append(&data)),
                 None => copy.feed(data, self).await,
             };
-            self.end_copy_step(copy, fed)
+            self.end_copy_step(copy, outcome)
         })
     }
 
     /// Handles the result of a COPY step: keeps the COPY running on success, and fails the transaction on an error.
     fn end_copy_step(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
-        match result {
-            Ok(()) => {
-                self.copy_in = Some(copy);
-                Ok(())
-            }
-            Err(error) => {
-                let error = self.snapshot().redacted(error);
-                // Discard the remaining statements of a Query message, and end its implicit transaction.
-                let simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
-                self.abort_after_error(copy.is_autocommit);
-                if simple {
-                    self.end_implicit();
-                }
-                if matches!(copy.sink, CopyInSink::Refusal(_)) {
-                    return Err(error);
-                }
-                // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name
-                // as its context.
-                Err(error.with_place(format!("COPY {}", copy.target.table.name)))
-            }
+        let Err(error) = result else {
+            self.copy_in = Some(copy);
+            return Ok(());
+        };
+        let error = self.snapshot().redacted(error);
+
+        // Discard the remaining statements of a Query message, and end its implicit transaction.
+        let is_simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
+        self.abort_after_error(copy.is_autocommit);
+        if is_simple {
+            self.end_implicit();
         }
+
+        if matches!(copy.sink, CopyInSink::Refusal(_)) {
+            return Err(error);
+        }
+        // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name as its
+        // context.
+        Err(error.with_place(format!("COPY {}", copy.target.table.name)))
     }
 
     /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
-            let done = copy.finish(self).await;
+            let outcome = copy.finish(self).await;
             let count = copy.count;
             let single = copy.is_autocommit;
-            self.end_copy_step(copy, done)?;
+            self.end_copy_step(copy, outcome)?;
             self.copy_in = None;
+
             if single {
                 self.transaction.check_schema_current(&self.catalog)?;
                 self.commit().await?;
@@ -593,6 +623,7 @@ async fn resolve_and_lock_target(
             (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
             (table, _) => table?.clone(),
         };
+
         snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
         table.check_collator_versions()?;
         if snapshot.policies_for(&table, snapshot.user())?.is_some() {
@@ -601,6 +632,7 @@ async fn resolve_and_lock_target(
                 SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
             );
         }
+
         if try_lock_copy_tables(access, &snapshot.reached_by_insert(table.id)).await? {
             return Ok((table, snapshot));
         }
@@ -642,17 +674,18 @@ fn copied_table<'a>(
     (schema, name): &(Option<String>, String),
     from: bool,
 ) -> SqlResult<&'a Table> {
-    let way = if from { "to" } else { "from" };
-    let refused =
-        |what: &str| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy {way} {what} \"{name}\""));
+    let direction = if from { "to" } else { "from" };
+    let refusal =
+        |kind: &str| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy {direction} {kind} \"{name}\""));
     // Under row security, COPY TO is a query on the table alone, which finds no rows in a partitioned one.
     let is_query = |table: &Table| snapshot.has_row_security(table, snapshot.user());
-    let unknown = match snapshot.resolve(schema.as_deref(), name) {
+
+    let not_found = match snapshot.resolve(schema.as_deref(), name) {
         Ok(table) if table.family.partitioned_by.is_some() && !from && !is_query(table) => {
-            return Err(refused("partitioned table").with_hint("Try the COPY (SELECT ...) TO variant."));
+            return Err(refusal("partitioned table").with_hint("Try the COPY (SELECT ...) TO variant."));
         }
         Ok(table) if table.family.materialized.is_none() => return Ok(table),
-        Ok(_) if from => return Err(refused("materialized view")),
+        Ok(_) if from => return Err(refusal("materialized view")),
         Ok(table) if table.family.materialized == Some(true) => return Ok(table),
         Ok(_) => {
             let message = format!("cannot copy from unpopulated materialized view \"{name}\"");
@@ -661,10 +694,11 @@ fn copied_table<'a>(
         }
         Err(error) => error,
     };
+
     match snapshot.view(schema.as_deref(), name) {
-        Some(_) => Err(refused("view").with_hint("Try the COPY (SELECT ...) TO variant.")),
-        None if snapshot.resolve_sequence(schema.as_deref(), name).is_ok() => Err(refused("sequence")),
-        None => Err(unknown),
+        Some(_) => Err(refusal("view").with_hint("Try the COPY (SELECT ...) TO variant.")),
+        None if snapshot.resolve_sequence(schema.as_deref(), name).is_ok() => Err(refusal("sequence")),
+        None => Err(not_found),
     }
 }
 
@@ -701,12 +735,16 @@ fn table_query(
 fn check_readable(snapshot: &CatalogSnapshot, named: &(Option<String>, String), names: &[String]) -> SqlResult<()> {
     let relation = snapshot.securable_relation(named)?;
     let mut columns = snapshot.columns_of(&relation);
-    if let Some(unknown) = names.iter().find(|name| columns.iter().all(|(_, own)| own != *name)) {
+    if let Some(unknown) = names.iter().find(|name| columns.iter().all(|(_, column)| column != *name)) {
         return Err(SqlError::undefined_column(unknown, &relation.name));
     }
+
     columns.retain(|(_, name)| names.is_empty() || names.contains(name));
     let is_granted = |(number, _): &(u32, String)| {
         snapshot.held_on_column(snapshot.user(), &relation, *number).privileges & acl::SELECT != 0
     };
-    if !columns.is_empty() && columns.iter().all(is_granted) { Ok(()) } else { snapshot.check(&relation, acl::SELECT) }
+    if !columns.is_empty() && columns.iter().all(is_granted) {
+        return Ok(());
+    }
+    snapshot.check(&relation, acl::SELECT)
 }

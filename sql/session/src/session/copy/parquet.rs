@@ -65,6 +65,7 @@ impl CopyIn {
         let names = Vec::from_iter(input.columns.iter().map(|at| table.columns[*at].name.as_str()));
         let targets = input.columns.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
         let targets = Vec::from_iter(targets);
+
         let batches = FileReader::open(file, &names, input.has_column_list)?;
         for batch in batches {
             for lines in copy_lines(&batch?, &targets) {
@@ -91,8 +92,9 @@ impl Session {
     pub(super) async fn import(&mut self, copy: &CopyStatement, url: &str, single: bool) -> SqlResult<u64> {
         self.begin_copy_from(copy, single).await?;
         let mut copy_in = self.copy_in.take().ok_or_else(no_copy_error)?;
-        let read = copy_in.read_url(url, self).await;
-        read.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
+        let outcome = copy_in.read_url(url, self).await;
+        outcome.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
+
         if single {
             self.transaction.check_schema_current(&self.catalog)?;
         }
@@ -104,16 +106,18 @@ impl Session {
         let (mut query, table) = self.prepare_copy_query(copy).await?;
         // Locking may plan the query again, and so change its columns.
         self.lock_and_plan(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+
         let fields = query.plan.fields.clone().unwrap_or_default();
         let encoder = Field::encoder(&fields);
         let mut export = Export::new(url, encoder.schema())?;
         let types = fields.iter().map(|field| field.column_type);
         query.result_form = export.spec(types).map_or(ResultForm::Batches, ResultForm::Files);
-        let written = async {
+
+        let outcome = async {
             self.guard().run(export.begin()).await?;
             self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
-            let started = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
-            query.progress = PortalState::Running(Box::new(started));
+            let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+            query.progress = PortalState::Running(Box::new(running));
             while let Some(Step::Rows(batch)) = self.advance_portal(&mut query, &mut None).await? {
                 match batch.columns().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
                     Some(files) => export.adopt(files)?,
@@ -126,10 +130,12 @@ impl Session {
             self.guard().run(export.finish()).await
         }
         .await;
+
+        // End the query before the files of a failed export are deleted.
         drop(query);
-        if written.is_err() {
+        if outcome.is_err() {
             select(pin!(export.abort()), self.gateway.config().clock.sleep(CLEANUP_TIMEOUT)).await;
         }
-        written
+        outcome
     }
 }

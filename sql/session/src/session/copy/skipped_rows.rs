@@ -28,16 +28,22 @@ impl SkippedRows {
             let message = format!("skipped more than REJECT_LIMIT ({limit}) rows due to data type incompatibility");
             return Err(SqlError::new(SqlState("22P02"), message).with_place(error.place.clone().unwrap_or_default()));
         }
-        Ok((self.verbosity() == Verbosity::Verbose)
-            .then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice)))
+
+        if self.verbosity() != Verbosity::Verbose {
+            return Ok(None);
+        }
+        Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice)))
     }
 
     /// Returns the notice at the end of the COPY, if there is one.
     pub fn summary(&self) -> Option<SqlError> {
+        if self.count == 0 || self.verbosity() == Verbosity::Silent {
+            return None;
+        }
+
         let subject = if self.count == 1 { "row was" } else { "rows were" };
         let message = format!("{} {subject} skipped due to data type incompatibility", self.count);
-        (self.count > 0 && self.verbosity() != Verbosity::Silent)
-            .then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+        Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
     }
 
     /// Removes the values of the skipped lines from `values`, which were drawn for them and the rows together.

@@ -60,7 +60,7 @@ pub(crate) async fn begin_load(
     table: &Table,
     may_stage: bool,
 ) -> SqlResult<Option<LoadWriter>> {
-    let storage = table.storage_id;
+    let storage_id = table.storage_id;
     let gateway = Arc::clone(access.gateway);
     let txn = access.txn().await?;
     let xmin = table::codec::Xmin::of_writer(&txn);
@@ -69,12 +69,16 @@ pub(crate) async fn begin_load(
         let writer = BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
         LoadWriter::Files(Box::new(writer.recording_in(&txn)))
     };
-    if let Some(pending) = access.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage))
+
+    if let Some(pending) =
+        access.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage_id))
     {
-        Arc::make_mut(pending).fill(storage);
-        gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
+        Arc::make_mut(pending).fill(storage_id);
+        // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
+        gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
         return Ok(Some(writer(table)));
     }
+
     if !may_stage || !can_replace_storage(gateway.client(), table).await? {
         return Ok(None);
     }
@@ -87,6 +91,7 @@ pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut Ev
     if let Some(staged) = access.open(false)?.staged.take() {
         adopt_staged_table(access, staged, sql).await?;
     }
+
     if checks.is_empty() {
         return Ok(());
     }
@@ -100,26 +105,31 @@ pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut Ev
 async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable, sql: &str) -> SqlResult<()> {
     let gateway = Arc::clone(access.gateway);
     let table = Arc::clone(&staged.table);
+
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
     if can_replace_storage(gateway.client(), &table).await? && try_lock_exclusive(access, &table).await? {
         let catalog = access.catalog.of(access.backend.database.id);
-        let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
+        let is_unchanged = catalog.by_id(table.id).is_some_and(|current| current.version == table.version);
         if is_unchanged && can_replace_storage(gateway.client(), &table).await? {
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
             pending.fill(staged.staging_copy.storage_id);
+
             let txn = access.locking_txn().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
                 // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
                 let tables = vec![Arc::clone(&staged.staging_copy)];
                 recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
             }
+
             access.open(false)?.pending = Some(Arc::new(pending));
             access.names.schema_changes += 1;
             staged.is_taken = true;
             return Ok(());
         }
     }
+
+    // The table cannot switch to the staged rows, so insert them in the ordinary way.
     let txn = access.txn().await?;
     let state = access.constraint_state(sql)?;
     let settings = access.view().timed_settings();
@@ -130,7 +140,7 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
     let lock_request = TableLockRequest { wait: false, ..access.settings.lock_request("the end of a bulk load") };
     match access.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
         Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
-        locked => locked.map(|()| true),
+        outcome => outcome.map(|()| true),
     }
 }
 
@@ -138,6 +148,7 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
 async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
     let mut successor = foreign_key::next(table);
     successor.reset_storage(gateway.new_ids(1).await?);
+    // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
     gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
     table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
     Ok(StagedTable {

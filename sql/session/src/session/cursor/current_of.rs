@@ -45,11 +45,12 @@ fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &
         Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
         id => id == Some(target.id),
     };
+
     let tables = query.cursor_tables();
     let name = &target.name;
-    let places = Vec::from_iter((0..tables.len()).filter(|at| includes(&tables[*at])));
-    match places[..] {
-        [place] => Ok(place),
+    let positions = Vec::from_iter((0..tables.len()).filter(|position| includes(&tables[*position])));
+    match positions[..] {
+        [position] => Ok(position),
         [] if query.has_cursor_subquery() => {
             Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
         }
@@ -76,6 +77,7 @@ fn check_plan(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) 
     });
     let scanned = BTreeSet::from_iter(scans);
     let sorts = query.query().row_marks.is_empty() && plan.root.has_sort();
+
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
         if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
             return Err(not_scanned_error(member, cursor, query));
@@ -112,6 +114,7 @@ fn row_address<'c>(
     if is_dead(&key) {
         return Err(concurrent_change());
     }
+
     // Take the key's prefix from the table, because ROLLBACK TO may have moved its rows to new storage.
     Ok((member, [&member.rows().start[..PREFIX_LEN], key.get(PREFIX_LEN..).unwrap_or_default()].concat()))
 }
@@ -145,48 +148,56 @@ impl SessionHost<'_> {
         };
         let name = name.as_str();
         let catalog = self.function_catalog();
+
         let mut session = self.session.borrow_mut();
         let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
         if portal.hold == HoldState::Held {
             return Err(invalid_state(name, "is held from a previous transaction"));
         }
+
         let is_cursor = portal.cursor.is_some();
         let source = portal.query_rows().filter(|_| is_cursor);
         let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
         let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
+
         let target = table_of(*target, &catalog)?;
         let statement = source.query.statement();
         let place = target_scan_index(target, name, statement, &catalog)?;
-        check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, name, statement, plan)?;
+        let members = if *only { vec![target] } else { catalog.visible_descendants(target.id) };
+        check_plan(&members, name, statement, plan)?;
+
         let (member, key) = row_address(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);
         let Some(txn) = self.scope.reader.map(|statement_reader| statement_reader.txn(member.storage_id)) else {
             return Ok(Value::Bytea(key));
         };
-        let of_cursor = reader.txn(member.storage_id);
+
+        let cursor_txn = reader.txn(member.storage_id);
         let has_key = member.row_id().is_none();
         // A transaction cannot follow a row that it has moved to another key, nor tell that from deleting the row.
-        if has_key && (txn.own(&key) == Some(None) || (of_cursor.has_displaced(&key) && txn.own(&key).is_some())) {
+        if has_key && (txn.own(&key) == Some(None) || (cursor_txn.has_displaced(&key) && txn.own(&key).is_some())) {
+            if source.rows.is_deleted {
+                return Ok(Value::Bytea(Vec::new()));
+            }
             let feature = "WHERE CURRENT OF a row that the transaction has deleted or given another primary key";
-            return if source.rows.is_deleted {
-                Ok(Value::Bytea(Vec::new()))
-            } else {
-                Err(SqlError::unsupported(feature))
-            };
+            return Err(SqlError::unsupported(feature));
         }
+
+        // Under READ COMMITTED, another transaction may have changed an unlocked row's key since the cursor's snapshot.
         let deletes = self.scope.query.is_some_and(|query| query.write_kind == Some(WriteKind::Delete));
         let is_protected = source.query.locks_rows
             || source.rows.current_key.is_some()
             || locking.isolation.keeps_snapshot()
             || reader.is_unpublished(member.storage_id);
-        if let Some(since) = of_cursor.read_ts_taken().filter(|_| has_key && !is_protected) {
+        if let Some(since) = cursor_txn.read_ts_taken().filter(|_| has_key && !is_protected) {
             let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
             key =
                 self.guard.block_on(Box::pin(lock_latest_version(txn, Bytes::from(key), since, &locking, mode)))??;
             source.rows.current_key = Some(key.clone());
         }
+
         source.rows.is_deleted |= deletes;
         Ok(Value::Bytea(key))
     }

@@ -58,6 +58,7 @@ impl Session {
             self.settings.check_unrestricted("create a cursor WITH HOLD")?;
         }
         self.portals.check_new_name(&cursor.name)?;
+
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = match &declare.query {
             Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
@@ -65,9 +66,10 @@ impl Session {
         };
         let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
         self.preparer().report_notices(&prepared, cursor.query_at as u32);
+
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
-        let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let named = Some(PreparedInfo::new(&shown, true, &self.gateway));
+        let shown_text = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let named = Some(PreparedInfo::new(&shown_text, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { HoldState::Declared } else { HoldState::No },
@@ -75,8 +77,10 @@ impl Session {
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
+
         portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
+        // The statement's transaction ends with it, so the cursor's rows must be stored now.
         if single {
             thread::block_on(self.hold_cursors())??;
         }
@@ -94,6 +98,7 @@ impl Session {
     ) -> SqlResult<()> {
         self.portals.check_new_name(&name)?;
         running.pin_snapshot(self)?;
+
         let query = Arc::clone(&running.query);
         let plan =
             match cached_plan.take().filter(|plan| plan.queries().iter().all(|planned| Arc::ptr_eq(planned, &query))) {
@@ -103,10 +108,13 @@ impl Session {
         cached_plan.set(Some(Arc::clone(&plan)));
         let named = Some(PreparedInfo::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
+
         let mut source = ExecutorRowSource::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
+        // A write must run to its end, however few of its rows are fetched.
         if source.query.writes {
             source.materialize(self)?;
         }
+
         let running = RunningStatement {
             source: RowSource::Query(Box::new(source)),
             ..RunningStatement::new(self.settings.row_shape(&prepared.plan), CommandTag::Select)
@@ -133,6 +141,7 @@ impl Session {
             portal.is_paged = true;
             portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         }
+
         let result = portal.check_runnable(&name).and_then(|()| work(self, &mut portal));
         if result.is_err() {
             portal.progress = PortalState::Failed;
@@ -152,6 +161,7 @@ impl Session {
                 (None, CursorMotion::By(count @ 1..)) => count,
                 (None, _) => return Err(forward_only()),
             };
+
             if !fetch.moves {
                 let source = RowSource::Cursor { name: fetch.name.clone(), left };
                 return Ok(RunningStatement {
@@ -159,6 +169,7 @@ impl Session {
                     ..RunningStatement::new(session.settings.row_shape(&portal.plan), CommandTag::Fetch)
                 });
             }
+
             let mut count = 0;
             while left > 0 {
                 count += session.read_other_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
@@ -203,6 +214,7 @@ impl Session {
             if !keeps_rows {
                 return source.run_move(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
+
             if matches!(motion, CursorMotion::By(1)) {
                 source.read_ahead(session)?;
             }
@@ -215,17 +227,18 @@ impl Session {
         })
     }
 
-    /// Reads the next batch of a PL/pgSQL FOR loop into `rows`: up to `most` rows, also those before an error.
+    /// Reads the next batch of a PL/pgSQL FOR loop into `rows`: up to `max_rows` rows, also those before an error.
     /// Returns `false` if the cursor has passed its last row.
-    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::host::RowBatch) -> SqlResult<bool> {
+    pub(super) fn read_cursor(&mut self, name: &str, max_rows: u64, rows: &mut pg::host::RowBatch) -> SqlResult<bool> {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
-            if most == 1 {
+            if max_rows == 1 {
                 source.read_ahead(session)?;
             }
+
             let mut buffer = RowBuffer::reusing(std::mem::take(&mut rows.values));
-            let result = source.read_rows(session, &mut most.cast_signed(), &mut buffer);
+            let result = source.read_rows(session, &mut max_rows.cast_signed(), &mut buffer);
             rows.values = buffer.values;
             rows.count = buffer.count as u64;
             result.map(|()| source.rows.position() <= source.rows.count())
@@ -239,18 +252,19 @@ impl Session {
         let catalog = self.snapshot();
         let pending = self.open_transaction(false)?.pending.clone();
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
-        let is_wanted = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
-        self.materialize_where(is_wanted, ExecutorRowSource::materialize).await
+        let breaks_on_rollback = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
+        self.materialize_where(breaks_on_rollback, ExecutorRowSource::materialize).await
     }
 
+    /// Applies `materialize` to each portal that passes `filter`, and whose query has not run to its end.
     async fn materialize_where(
         &mut self,
-        is_wanted: impl Fn(&Portal) -> bool,
+        filter: impl Fn(&Portal) -> bool,
         materialize: fn(&mut ExecutorRowSource, &mut Session) -> SqlResult<()>,
     ) -> SqlResult<()> {
         // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
-            let Some(name) = self.portals.find_running(&is_wanted) else { return Ok(()) };
+            let Some(name) = self.portals.find_running(&filter) else { return Ok(()) };
             thread::enter().await?;
             self.with_portal(&name, |session, portal| {
                 portal.query_rows().map_or(Ok(()), |source| materialize(source, session))
@@ -264,9 +278,9 @@ impl Session {
         if self.transaction.check_not_failed().is_ok()
             && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared)
         {
-            let is_wanted = |portal: &Portal| portal.hold == HoldState::Declared;
+            let is_declared_with_hold = |portal: &Portal| portal.hold == HoldState::Declared;
             if let Err(error) =
-                Box::pin(self.materialize_where(is_wanted, ExecutorRowSource::materialize_for_hold)).await
+                Box::pin(self.materialize_where(is_declared_with_hold, ExecutorRowSource::materialize_for_hold)).await
             {
                 self.portals.close_unheld();
                 self.rollback();
@@ -274,6 +288,7 @@ impl Session {
             }
             self.portals.mark_stored();
         }
+
         self.portals.close_before_commit();
         Ok(())
     }

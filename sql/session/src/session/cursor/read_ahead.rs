@@ -25,15 +25,18 @@ impl ExecutorRowSource {
         {
             return Ok(());
         }
+
         rows.discard_passed();
         let mut left = rows.position().min(BATCH_ROWS);
-        let fetched = running.fetch_rows(session, |executor, _| {
+        let outcome = running.fetch_rows(session, |executor, _| {
             left -= 1;
             rows.store(executor.row()).map(|()| left > 0)
         });
-        match fetched {
+
+        match outcome {
             Err(error) if is_about_row(error.sqlstate.0) => running.deferred_error = Some(Box::new(error)),
-            other => _ = other?,
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
         session.transaction.check_schema_current(&session.catalog)
     }

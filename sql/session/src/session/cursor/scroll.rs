@@ -61,6 +61,7 @@ impl CursorRows {
         let runs_backward = scroll != Some(false) && plan.root.supports_backward_scan();
         let may_scroll = || !statement.locks_rows() && (runs_backward || statement.may_scroll_by_another_plan());
         let mut rows = CursorRows::new(scroll.or_else(|| (!may_scroll()).then_some(false)), space);
+
         if runs_backward && rows.is_scrollable() && !plan.root.is_repeatable {
             statement.recall_functions();
             rows.repeats_volatile_calls = plan.root.repeats_volatile_calls();
@@ -73,13 +74,19 @@ impl CursorRows {
 
     /// Follows a step of a reversible executor, which has found a row or else has left the result.
     pub fn follow(&mut self, direction: Direction, is_on_row: bool) {
-        (self.position, self.discarded_count) = match (direction, is_on_row) {
-            (Direction::Forward, true) => (self.position + 1, self.position + 1),
-            (Direction::Forward, false) => (self.discarded_count + 1, self.discarded_count),
+        match (direction, is_on_row) {
+            (Direction::Forward, true) => self.position += 1,
+            (Direction::Forward, false) => {
+                self.position = self.discarded_count + 1;
+                return;
+            }
             // A volatile condition may pass more rows on the way back.
-            (Direction::Backward, true) => (self.position.max(2) - 1, self.position.max(2) - 1),
-            (Direction::Backward, false) => (0, 0),
-        };
+            (Direction::Backward, true) => self.position = self.position.max(2) - 1,
+            (Direction::Backward, false) => self.position = 0,
+        }
+
+        // A reversible cursor stores no rows, so all rows up to its position count as discarded.
+        self.discarded_count = self.position;
     }
 
     /// Notes that COMMIT has stored the remaining rows. If none was read before, no function would be called again.
@@ -131,12 +138,14 @@ impl CursorRows {
 
     /// Frees the stored rows to which the cursor need not go back. It must have reached the last of them.
     pub fn discard_passed(&mut self) {
+        debug_assert!(self.position >= self.count(), "the cursor has reached its last stored row");
+
         if !self.is_scrollable() {
             self.discarded_count = self.count();
             self.newer_bytes = 0;
             self.newer_rows.clear();
         } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
-            self.discarded_count = self.discarded_count + self.older_rows.len() as u64;
+            self.discarded_count += self.older_rows.len() as u64;
             self.newer_bytes = 0;
             self.older_rows.clear();
             std::mem::swap(&mut self.older_rows, &mut self.newer_rows);
@@ -158,6 +167,7 @@ impl CursorRows {
         {
             return Err(forward_only());
         }
+
         self.position = position;
         Ok(())
     }
@@ -182,14 +192,19 @@ mod tests {
     /// Returns a cursor that is positioned on the last of 40 rows of 1 MiB each.
     fn cursor(scroll: Option<bool>) -> CursorRows {
         let mut rows = CursorRows::new(scroll, &SpillSpace::in_memory(1 << 20));
-        (1..=40).for_each(|number| rows.pass([Value::Int4(number), Value::Text("x".repeat(1 << 20))].iter()).unwrap());
+        for number in 1..=40 {
+            rows.pass([Value::Int4(number), Value::Text("x".repeat(1 << 20))].iter()).unwrap();
+        }
         rows
     }
 
     fn number_at(rows: &mut CursorRows, position: u64) -> SqlResult<Option<i64>> {
         let mut row = Vec::new();
         rows.move_to(position)?;
-        Ok(rows.current(&mut row)?.then(|| row[0].as_i64()).flatten())
+        if !rows.current(&mut row)? {
+            return Ok(None);
+        }
+        Ok(row[0].as_i64())
     }
 
     #[test]

@@ -45,18 +45,21 @@ impl Evaluator for SessionEvaluator<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut session = self.session.lock();
         let schema_changes = session.names.schema_changes;
+
         let depth = self.run_as_role.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
         let value = session.with_runtime(expression.catalog(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
-        depth.into_iter().for_each(|depth| session.settings.leave_frames(depth));
+        if let Some(depth) = depth {
+            session.settings.leave_frames(depth);
+        }
         let value = value?;
+
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
-        if session.names.schema_changes == schema_changes {
-            Ok(value)
-        } else {
-            Err(SqlError::unsupported("a schema change by a function that another schema change calls"))
+        if session.names.schema_changes != schema_changes {
+            return Err(SqlError::unsupported("a schema change by a function that another schema change calls"));
         }
+        Ok(value)
     }
 }

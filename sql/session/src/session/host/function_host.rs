@@ -39,7 +39,7 @@ impl SessionHost<'_> {
         Arc::clone(self.call_state.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
-    /// Returns the catalog that built-in functions describe , which a `table_rewrite` trigger sees changed.
+    /// Returns the catalog that built-in functions describe, which a `table_rewrite` trigger sees changed.
     pub(crate) fn introspection_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.function_catalog();
         match self.session.try_borrow() {
@@ -61,9 +61,12 @@ impl SessionHost<'_> {
     /// Like [`Self::with_session`], for work that only reads tables or settings, so that it can share its snapshot with other reads.
     pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
+
+        // `work` may have changed the schema, the user or the settings, so drop what was cached.
         self.call_state.catalog.take();
         self.call_state.sequences.take();
         self.call_state.has_requested.set(true);
+
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
             outside(self.function_catalog().redacted(error))
@@ -77,11 +80,11 @@ impl SessionHost<'_> {
         txn.map_or(Ok(()), kv::Txn::forbid_speculation).map_err(|error| outside(SqlError::from(error)))
     }
 
-    fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
+    fn usable_sequence(&self, schema: &str, name: &str, sequence_use: SequenceUse<'_>) -> pg::Result<Sequence> {
         note_observation();
         let catalog = self.function_catalog();
         let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
-        catalog.check_sequence(sequence, used).map_err(outside)?;
+        catalog.check_sequence(sequence, sequence_use).map_err(outside)?;
         Ok(Sequence::clone(sequence))
     }
 }
@@ -108,8 +111,11 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn transaction_start(&self) -> Option<i64> {
-        (self.scope.may_commit && self.call_state.has_requested.get())
-            .then(|| self.session.borrow().view().shared_session_snapshot().transaction_start)
+        // Only a procedure's COMMIT can have changed the start time since the statement began.
+        if !self.scope.may_commit || !self.call_state.has_requested.get() {
+            return None;
+        }
+        Some(self.session.borrow().view().shared_session_snapshot().transaction_start)
     }
 
     fn note_random_use(&self) {
@@ -121,7 +127,11 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn value_settings(&self) -> Option<ValueSettings> {
-        let session = self.call_state.has_requested.get().then(|| self.session.borrow())?;
+        if !self.call_state.has_requested.get() {
+            return None;
+        }
+
+        let session = self.session.borrow();
         let format = &session.settings.format;
         let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
         let zone = format.time_zone.clone();
@@ -139,9 +149,9 @@ impl pg::Host for SessionHost<'_> {
 
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
         let catalog = self.function_catalog();
-        let gone =
+        let dropped_error =
             || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
-        let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
+        let function = definer.map(|oid| catalog.securable(oid).ok_or_else(dropped_error)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);
         self.with_session(|session| session.settings_editor().enter_frame(settings, user).map(drop))
     }
@@ -166,27 +176,34 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
-        let mut known = self.call_state.sequences.borrow_mut();
-        if let Some(at) = known.iter().position(|known| known.name == sequence && known.schema == schema) {
+        // A sequence that this query has already checked and locked needs only a reserved value.
+        let mut checked_sequences = self.call_state.sequences.borrow_mut();
+        if let Some(index) =
+            checked_sequences.iter().position(|checked| checked.name == sequence && checked.schema == schema)
+        {
             let mut session = self.session.borrow_mut();
-            if let Some(value) = session.backend.sequences.next_reserved(&known[at]) {
+            if let Some(value) = session.backend.sequences.next_reserved(&checked_sequences[index]) {
                 note_observation();
                 session.transaction.nextval_calls += 1;
                 return Ok(value);
             }
-            known.swap_remove(at);
+            checked_sequences.swap_remove(index);
         }
-        let written =
+
+        let write_locks =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
         let sequence =
-            self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
+            self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(write_locks.map(|(id, _)| *id))))?;
+
         let mut session = self.session.borrow_mut();
         // A call count of 0 disables the prefetching of sequence values. Use that outside of a query, because only the
         // end of a query gives unused values back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
-        known.extend((value.is_ok() && self.scope.query.is_some_and(|query| query.writes)).then_some(sequence));
+        if value.is_ok() && self.scope.query.is_some_and(|query| query.writes) {
+            checked_sequences.push(sequence);
+        }
         value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
@@ -232,8 +249,12 @@ impl pg::Host for SessionHost<'_> {
         if !encoding.converts() || !session.settings.shows_severity(severity_of(notice)) {
             return Ok(());
         }
+
         let texts = [Some(notice.message()), notice.detail(), notice.hint()];
-        texts.into_iter().flatten().try_for_each(|text| encoding.encode(text.as_bytes()).map(drop))
+        for text in texts.into_iter().flatten() {
+            encoding.encode(text.as_bytes())?;
+        }
+        Ok(())
     }
 
     fn call_scope(&self) -> &CallScope {
@@ -245,27 +266,30 @@ impl pg::Host for SessionHost<'_> {
         self.call_record_function(name, arguments).map_err(outside)
     }
 
-    fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
+    fn call(&self, name: &str, types: &[u32], arguments: &[Value], return_type: u32) -> pg::Result<Value> {
         if name == pg::CURRENT_OF {
             self.forbid_speculation()?;
             return self.current_of(arguments).map_err(outside);
         }
+
         let datum = |(value, oid): (&Value, &u32)| match value {
             Value::Text(text) => Ok(Datum::text(text.as_str())),
             value => values::datum(value.clone(), PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain()),
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
+
         let call = |session: &mut Session| self.guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
             None if name == "current_setting" => self.with_session_read(call)?,
             None => self.with_session(call)?,
         };
-        match PgType::from_oid(gives) {
+
+        match PgType::from_oid(return_type) {
             Some(PgType::Void) if value.is_null() => Ok(Value::Null),
             Some(PgType::Void) | None => Ok(Value::Text(String::new())),
-            Some(gives) => values::value(&value, gives.plain()).map_err(outside),
+            Some(return_type) => values::value(&value, return_type.plain()).map_err(outside),
         }
     }
 }

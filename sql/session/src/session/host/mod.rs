@@ -64,14 +64,17 @@ impl Session {
         let session_snapshot = self.view().shared_session_snapshot();
         let guard = self.guard();
         let depth = self.settings.frame_depth();
+
         // A cached query outlives its catalog, but a value such as a `regclass` may name any object that exists now.
         // The function that stands for the code of DO exists only in the catalog of its statement.
-        let current = scope.query.and_then(|query| {
-            let current: Arc<dyn Catalog> = self.snapshot();
-            let mut called = query.statement().function_oids().iter();
-            called.all(|oid| pg::oids::object_of(*oid).is_none() || current.function(*oid).is_some()).then_some(current)
+        let current_catalog = scope.query.and_then(|query| {
+            let newest: Arc<dyn Catalog> = self.snapshot();
+            let exists = |oid: &u32| pg::oids::object_of(*oid).is_none() || newest.function(*oid).is_some();
+            let has_all_functions = query.statement().function_oids().iter().all(exists);
+            has_all_functions.then_some(newest)
         });
-        let catalog = current.as_ref().unwrap_or(catalog);
+        let catalog = current_catalog.as_ref().unwrap_or(catalog);
+
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
@@ -89,6 +92,7 @@ impl Session {
             }
             (result, _) => result,
         };
+
         drop(host);
         // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
         self.settings.leave_frames(depth);
@@ -117,12 +121,14 @@ impl Backend for SessionHost<'_> {
         {
             return Ok(Arc::new(rows));
         }
+
         let mut snapshot = session.snapshot();
         let session_snapshot = session.view().shared_session_snapshot();
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
             snapshot = session.transaction.routines.introspection_catalog(snapshot);
         }
+
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
             Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))

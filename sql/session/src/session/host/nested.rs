@@ -50,8 +50,8 @@ impl ValueStore for SpilledValues {
 }
 
 fn calls_procedure(statement: &pg::Statement) -> bool {
-    let mut called = statement.function_oids().iter().filter_map(|oid| statement.catalog().function(*oid));
-    called.any(|function| function.kind == pg::catalog::FunctionKind::Procedure)
+    let mut functions = statement.function_oids().iter().filter_map(|oid| statement.catalog().function(*oid));
+    functions.any(|function| function.kind == pg::catalog::FunctionKind::Procedure)
 }
 
 impl SessionHost<'_> {
@@ -73,6 +73,7 @@ impl SessionHost<'_> {
             let plans = NestedPlans { query, portal_plan: Cell::default() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
+
         nested
             .plans
             .get()
@@ -95,7 +96,12 @@ impl SessionHost<'_> {
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
     fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         self.forbid_speculation()?;
-        let observe = || (!only_reads(query)).then(note_observation);
+        let observe = || {
+            if !only_reads(query) {
+                note_observation();
+            }
+        };
+
         observe();
         let result = self.with_session_read(work);
         observe();
@@ -129,8 +135,8 @@ impl StatementHost for SessionHost<'_> {
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        let now = self.function_catalog();
-        Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && query.is_valid(&now)))
+        let catalog = self.function_catalog();
+        Ok(Arc::ptr_eq(query.catalog(), &catalog) || (accepts_older && query.is_valid(&catalog)))
     }
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
@@ -155,6 +161,7 @@ impl StatementHost for SessionHost<'_> {
             if self.scope.may_commit && calls_procedure(query.statement()) {
                 self.run_postponed_checks()?;
             }
+
             let options = QueryOptions {
                 demand,
                 may_commit: self.scope.may_commit,
@@ -167,6 +174,7 @@ impl StatementHost for SessionHost<'_> {
                 rows += 1;
                 Ok(demand.rows() != Some(rows))
             })?;
+
             let count = running.finish(session)?;
             self.postpone_key_checks(&mut running.executor.state.writes).map(|()| count)
         })
@@ -232,6 +240,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn begin_subtransaction(&self) -> pg::Result<usize> {
+        // The block could catch the error of an earlier INSERT, so run the postponed checks before it begins.
         self.with_session(|_| self.run_postponed_checks())?;
         self.inserts.subtransactions.update(|open| open + 1);
         self.with_session(|session| self.guard.block_on(session.begin_subtransaction())?)
@@ -309,12 +318,12 @@ impl StatementHost for SessionHost<'_> {
         self.cursor_request(name, |session| session.fetch_cursor(name, motion, keep_rows))
     }
 
-    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> pg::Result<bool> {
-        if most == 1 && self.next_stored_row(name, &mut rows.values)? {
+    fn read_cursor(&self, name: &str, max_rows: u64, rows: &mut RowBatch) -> pg::Result<bool> {
+        if max_rows == 1 && self.next_stored_row(name, &mut rows.values)? {
             rows.count = 1;
             return Ok(true);
         }
-        self.cursor_request(name, |session| session.read_cursor(name, most, rows))
+        self.cursor_request(name, |session| session.read_cursor(name, max_rows, rows))
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {

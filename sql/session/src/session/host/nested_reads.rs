@@ -78,6 +78,7 @@ impl SessionHost<'_> {
                 shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
             }
         };
+
         Ok(reader
             .map(|reader| reader.sharing_barrier(&mut self.reads.barrier.borrow_mut(), session.snapshot().version)))
     }
@@ -87,6 +88,7 @@ impl SessionHost<'_> {
         let now = self.guard.clock.now();
         let catalog = session.snapshot();
         let table_locks = session.transaction.fence.place();
+
         if let Some(shared) = &*self.reads.shared_snapshot.borrow()
             && now < shared.expires
             && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)
@@ -94,6 +96,7 @@ impl SessionHost<'_> {
         {
             return Ok(shared.reader.clone());
         }
+
         let (reader, _) = self.guard.block_on(session.transaction().reader())??;
         let expires = now + SHARING_TIME;
         let observations = OBSERVATIONS.get();

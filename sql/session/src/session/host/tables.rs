@@ -52,16 +52,18 @@ fn pg_settings(settings: &Settings) -> SystemTable {
     let default = Settings::default();
     let mut at_login = settings.clone();
     at_login.reset_all();
+
     for (name, value) in settings.all() {
         // Like PostgreSQL, omit the few settings that have no description.
         let Some(description) = DESCRIBED.get(&name.to_lowercase()) else { continue };
-        let shown = |value: &str| text(in_unit(value, description.unit));
-        let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
+        let in_own_unit = |value: &str| text(in_unit(value, description.unit));
+        let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, in_own_unit);
         let is_changed = at_login.show(name).is_ok_and(|first| first != value);
         let source = if is_changed { "session" } else { settings.start_source(name) };
+
         let mut row = vec![
             ("name", text(name)),
-            ("setting", shown(value)),
+            ("setting", in_own_unit(value)),
             ("unit", text_or_null(description.unit)),
             ("vartype", text(description.vartype)),
             ("source", text(source)),
@@ -69,6 +71,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
             ("reset_val", value_in(&at_login)),
             ("pending_restart", truth(false)),
         ];
+
         let is_ignored = crate::session::settings::default_of_ignored(name).is_some();
         row.extend(description.rest.iter().map(|(column, value)| match *column {
             "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
@@ -93,7 +96,7 @@ pub(super) fn session_table(
     statements: &PreparedStatements,
     portals: &Portals,
 ) -> SqlResult<Option<SystemTable>> {
-    Ok(Some(match name {
+    let rows = match name {
         "pg_settings" => pg_settings(&view.settings_with_modes()?),
         "pg_prepared_statements" => pg_prepared_statements(statements),
         "pg_hba_file_rules" => {
@@ -102,7 +105,8 @@ pub(super) fn session_table(
         "pg_file_settings" => pg_file_settings(view.snapshot().roles()),
         "pg_cursors" => pg_cursors(portals),
         _ => return Ok(None),
-    }))
+    };
+    Ok(Some(rows))
 }
 
 /// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
@@ -143,6 +147,7 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
             Value::Null,
         ]
     };
+
     let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
     rows.extend((1..).zip(rules).map(row).collect());
     rows

@@ -59,9 +59,12 @@ impl SessionHost<'_> {
     /// [`SessionHost::run_postponed_checks`] runs them in one batch.
     pub(crate) fn may_postpone_checks(&self, query: &CachedQuery) -> bool {
         let NestedInserts { count, subtransactions, .. } = &self.inserts;
-        query.write_kind == Some(WriteKind::Insert)
-            && subtransactions.get() == 0
-            && count.replace(count.get() + 1) >= UNBATCHED_INSERTS
+        if query.write_kind != Some(WriteKind::Insert) || subtransactions.get() > 0 {
+            return false;
+        }
+
+        let earlier_inserts = count.replace(count.get() + 1);
+        earlier_inserts >= UNBATCHED_INSERTS
     }
 
     pub(crate) fn postpone_key_checks(&self, statement: &mut WriteState) -> SqlResult<()> {
@@ -96,7 +99,10 @@ impl WriteBackend for SessionHost<'_> {
     fn next_row_id(&self) -> SqlResult<i64> {
         let session = self.session.borrow();
         let ids = session.gateway.row_ids();
-        ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)
+        match ids.take() {
+            Some(id) => Ok(id),
+            None => self.guard.block_on(ids.next())?,
+        }
     }
 
     fn expect_nextval_calls(&self, count: usize) -> usize {
@@ -108,17 +114,20 @@ impl WriteBackend for SessionHost<'_> {
         let mut session = self.session.borrow_mut();
         let depth = session.settings.frame_depth();
         session.settings_editor().enter_frame(&[], Some(statement.owner))?;
+
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
         for query in prepare_fk_action(&mut session.transaction(), &statement)? {
             let scope = self.scope.call.of_foreign_key_action();
             let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
             let mut running = session.start_query(&query, parameters.clone(), options)?;
+            // The action's AFTER triggers join the queue of the statement that has caused it.
             running.executor.state.writes.queue = queue.take();
             running.fetch_rows(&mut session, |_, _| Ok(true))?;
             *queue = running.executor.state.writes.queue.take();
             running.finish(&mut session)?;
         }
+
         session.settings.leave_frames(depth);
         Ok(())
     }
@@ -131,6 +140,7 @@ impl WriteBackend for SessionHost<'_> {
         if !self.session.borrow().settings.switches_role_for_trigger(role) {
             return trigger();
         }
+
         let depth = self.with_session(|session| session.settings_editor().enter_frame(&[], Some(role)))?;
         let result = trigger();
         self.with_session(|session| {
@@ -164,6 +174,7 @@ fn prepare_fk_action(
     let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
     let is_same_action =
         |cached: &Arc<CachedQuery>| *cached.text() == action.text && cached.statement().parameters() == types;
+
     loop {
         if let Some(cached) =
             ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
@@ -171,10 +182,10 @@ fn prepare_fk_action(
         {
             return Ok(vec![cached]);
         }
+
         let catalog = access.snapshot();
         // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
         // Ignore the caller's search path too, which could substitute other operators.
-
         let session_snapshot = pg::SessionSnapshot {
             user: pg::User::default(),
             schemas: Default::default(),
@@ -183,15 +194,17 @@ fn prepare_fk_action(
         let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
         let analyze =
             |session: &pg::SessionSnapshot| analyzer::analyze(&parsed, &catalog.shared(), &types, false, session);
+
         // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
         if has_rules_for(action, &parsed, &catalog) {
             let as_owner = pg::SessionSnapshot { schemas: Vec::new(), ..access.view().session_snapshot() };
             let queries = rule_products(action, analyze(&as_owner)?, &catalog)?;
-            if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && access.lock_query(query)?))? {
+            if lock_queries(access, &queries)? {
                 return Ok(queries);
             }
             continue;
         }
+
         let statement = analyze(&session_snapshot)?.into_single()?;
         let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
         ACTIONS.with_borrow_mut(|actions| {
@@ -203,6 +216,16 @@ fn prepare_fk_action(
             return Ok(vec![query]);
         }
     }
+}
+
+/// Locks the tables of each query. Returns `false` as soon as one of them must be analysed again.
+fn lock_queries(access: &mut TransactionAccess<'_>, queries: &[Arc<CachedQuery>]) -> SqlResult<bool> {
+    for query in queries {
+        if !access.lock_query(query)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns whether a rule rewrites the statement of a foreign key action.
@@ -228,6 +251,7 @@ fn rule_products(
             SqlError::internal(message).with_hint("This is most likely due to a rule having rewritten the query.")
         );
     }
+
     analysis
         .statements
         .into_iter()

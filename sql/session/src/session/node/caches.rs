@@ -35,15 +35,19 @@ impl SqlNode {
         let mut version = self.gateway.known_catalog().version;
         // The number of polls for which evictions go on.
         let mut polls_left = 0;
+
         async move {
             for poll in (0..POLLS_PER_EVICTION).cycle() {
                 clock.sleep(POLL_INTERVAL).await;
                 let Some(node) = node.upgrade() else { return };
+
                 let newest = node.gateway.known_catalog().version;
-                if std::mem::replace(&mut version, newest) != newest {
+                if newest != version {
+                    version = newest;
                     polls_left = EVICTIONS_PER_CHANGE * POLLS_PER_EVICTION;
                     node.evict_dropped();
                 }
+
                 if polls_left > 0 {
                     polls_left -= 1;
                     if poll == 0 {
@@ -59,6 +63,7 @@ impl SqlNode {
         let catalog = self.gateway.known_catalog();
         let databases = BTreeSet::from_iter(catalog.databases().map(|database| database.id));
         let is_dropped = |database| !databases.contains(&database);
+
         self.planner.evict_databases(&is_dropped);
         self.gateway.seen_catalogs().evict_databases(&is_dropped);
         table::descriptor_cache::evict_dropped(&catalog);

@@ -17,15 +17,16 @@ impl SqlNode {
     pub fn administer<'a>(self: &'a Arc<Self>, statement: &'a str) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
             let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
-            let done = async {
+            let outcome = async {
                 session.simple(statement).await?;
                 while session.next().await?.is_some() {}
                 Ok(())
             }
             .boxed()
             .await;
+
             session.close().await;
-            done
+            outcome
         })
     }
 
@@ -46,6 +47,7 @@ impl SqlNode {
             is_internal: true,
             ..Startup::default()
         };
+
         let database = catalog.current().database(database)?;
         Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }
@@ -62,6 +64,7 @@ impl SqlNode {
         if startup.is_replication && !role.superuser && !role.replication {
             return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
         }
+
         let name = &startup.database;
         let Some(database) = current.databases().find(|database| database.name == *name) else {
             let message = format!("database \"{name}\" does not exist");
@@ -75,23 +78,23 @@ impl SqlNode {
             let error = denied(format!("permission denied for database \"{name}\""));
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
-        let id = database.id;
+
+        // The session is created before the limits are checked, so that it counts itself.
+        let database_id = database.id;
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role.oid, database)?;
         // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
-        let of_role = self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
-        let of_database =
-            self.gateway.backends().count(|backend| backend.database.id == id && backend.is_client_backend());
+        let role_sessions =
+            self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
+        let database_sessions =
+            self.gateway.backends().count(|backend| backend.database.id == database_id && backend.is_client_backend());
         for (kind, name, limit, sessions) in [
-            ("role", &role.name, role.connection_limit, of_role),
-            ("database", name, current.roles().database_limit(id), of_database),
+            ("role", &role.name, role.connection_limit, role_sessions),
+            ("database", name, current.roles().database_limit(database_id), database_sessions),
         ] {
             if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
             {
-                return Err(SqlError::new(
-                    SqlState::TOO_MANY_CONNECTIONS,
-                    format!("too many connections for {kind} \"{name}\""),
-                )
-                .fatal());
+                let message = format!("too many connections for {kind} \"{name}\"");
+                return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).fatal());
             }
         }
         Ok(session)

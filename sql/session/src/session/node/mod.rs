@@ -46,6 +46,7 @@ impl SqlNode {
     pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             self.gateway.start().await?;
+
             let config = self.gateway.config();
             let catalog = self.gateway.leased_catalog()?;
             config.spawn.spawn(replication::slots::maintenance::run(config.clone(), Arc::clone(catalog)).boxed());
@@ -78,9 +79,12 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         if let Err(error) = live_node.drop_orphaned_temp().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
         }
+
+        // Do not keep the node alive during the pause.
         let clock = Arc::clone(&live_node.gateway.config().clock);
         drop(live_node);
         clock.sleep(SWEEP_PAUSE).await;
+
         let Some(live_node) = node.upgrade() else { return };
         if let Err(error) = live_node.gateway.reconcile_placement().await {
             tracing::warn!(%error, "PD may lack the newest placement rules");

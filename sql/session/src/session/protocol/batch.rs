@@ -50,26 +50,24 @@ impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
-        let rows = |statement: &SimpleStatement| match &statement.classified {
+        let is_query_or_dml = |statement: &SimpleStatement| match &statement.classified {
             ClassifiedStatement::Command(Command::Rows(Some(parsed))) => {
                 parsed.kind() == pg::Kind::Rows && !parsed.is_call()
             }
             other => matches!(other, ClassifiedStatement::Command(Command::Sql(..))),
         };
-        if statements.len() < 2 || !statements.iter().all(rows) {
+        if statements.len() < 2 || !statements.iter().all(is_query_or_dml) {
             return Err(queue);
         }
-        let buffered = VecDeque::new();
-        let stage = BatchStage::Buffering;
-        let queue = Some(queue);
+
         Ok(Box::new(Batch {
             statements,
-            queue,
-            buffered_steps: buffered,
+            queue: Some(queue),
+            buffered_steps: VecDeque::new(),
             buffered_rows: 0,
             retries: 0,
             retry_backoff: FIRST_PAUSE,
-            stage,
+            stage: BatchStage::Buffering,
         }))
     }
 
@@ -95,11 +93,13 @@ impl Batch {
     /// Returns the next protocol response of the message; `None` after the last one.
     pub(crate) fn next_step(mut self: Box<Self>, session: &mut Session) -> BoxFuture<'_, SqlResult<Option<Step>>> {
         Box::pin(async move {
+            // Run ahead of the client, and buffer the responses while a retry is possible.
             let checkpoint = session.checkpoint();
             while matches!(self.stage, BatchStage::Buffering) {
                 let Some(queue) = self.queue.take() else { return Ok(None) };
                 match session.next_queue_step(queue).await {
                     Ok(Some(step)) => {
+                        // `next_queue_step` leaves the rest of the queue in the session. Take it back.
                         if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
                             self.queue = Some(queue);
                         }
@@ -110,13 +110,14 @@ impl Batch {
                         session.gateway.count_retry();
                         session.end_implicit();
                         session.rewind(&checkpoint);
+
                         let clock = Arc::clone(&session.gateway.config().clock);
                         let pause = self.retry_backoff;
-                        let paused = run_interruptible(session, async {
+                        let backoff = run_interruptible(session, async {
                             clock.sleep(pause).await;
                             Ok(())
                         });
-                        match paused.await {
+                        match backoff.await {
                             Ok(()) => self.restart(),
                             Err(error) => self.stage = BatchStage::Ended(Err(error)),
                         }
@@ -124,6 +125,8 @@ impl Batch {
                     Err(error) => self.stage = BatchStage::Ended(Err(error)),
                 }
             }
+
+            // Send the buffered responses, and then the outcome or the remaining statements' responses.
             match (self.buffered_steps.pop_front(), &mut self.stage) {
                 (Some(step), _) => {
                     session.active = ActiveWork::Batch(self);

@@ -44,12 +44,12 @@ impl Session {
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
         let prepared = self.preparer().prepared_statement(name);
-        let described = prepared.map(|prepared| StatementDescription {
+        let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
             writes: self.statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
         });
-        self.abort_on_error(described)
+        self.abort_on_error(description)
     }
 
     /// Handles Bind: creates a portal from a prepared statement and parameter values. A list of formats is empty (all
@@ -78,6 +78,7 @@ impl Session {
             PlanKind::Query(statement) => statement.is_streamed(),
             _ => false,
         };
+
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
             self.log().log_statement(&portal);
@@ -85,9 +86,10 @@ impl Session {
             portal.starts_at_bind = true;
             portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
         } else if portal.plan.changes_rows() && self.transaction.as_open_mut().is_some() {
-            let locked = self.transaction().lock_named_tables(&portal.prepared).await;
-            self.abort_on_error(locked)?;
+            let outcome = self.transaction().lock_named_tables(&portal.prepared).await;
+            self.abort_on_error(outcome)?;
         }
+
         self.portals.insert(name.to_owned(), portal);
         Ok(())
     }
@@ -103,6 +105,7 @@ impl Session {
         if !prepared.plan.ends_transaction() {
             self.transaction.check_not_failed()?;
         }
+
         let types = &prepared.plan.param_types;
         if params.len() != types.len() {
             return Err(SqlError::new(
@@ -127,12 +130,13 @@ impl Session {
                 format!("bind message has {} result formats but query has {width} columns", result_formats.len()),
             ));
         }
+
         self.settings.format.now_us = self.view().now_us();
         let mut values = Vec::with_capacity(params.len());
-        for (at, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
+        for (index, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
             let format = match param_formats {
                 [one] => *one,
-                each => each.get(at).copied().unwrap_or_default(),
+                formats => formats.get(index).copied().unwrap_or_default(),
             };
             let param =
                 param.map(|bytes| copy_format::recode::parameter(bytes, *pg_type, format, self.client_encoding()));
@@ -152,13 +156,15 @@ impl Session {
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
-        let described = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::fields);
-        self.abort_on_error(described)
+        let fields = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::fields);
+        self.abort_on_error(fields)
     }
 
     /// Announces that the rows of a portal that has not started will be read with [`crate::RowBatch::to_arrow`].
     pub fn request_batches(&mut self, name: &str) {
-        self.portals.get_mut(name).into_iter().for_each(Portal::request_batches);
+        if let Some(portal) = self.portals.get_mut(name) {
+            portal.request_batches();
+        }
     }
 
     /// Result formats of a portal, for encoding its rows.
@@ -177,36 +183,41 @@ impl Session {
     }
 
     /// [`Session::execute`] without the allocation; see [`Session::next_unboxed`].
-    pub async fn execute_unboxed(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
-        let taken = self.portals.remove(portal);
-        self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;
-        let Some(mut taken) = taken else {
+    pub async fn execute_unboxed(&mut self, name: &str, max_rows: u32, last: bool) -> SqlResult<()> {
+        // The portal is taken out while it runs, because it needs the whole session.
+        let portal = self.portals.remove(name);
+        self.begin_statement(portal.as_ref().map_or("", |portal| &portal.prepared.sql))?;
+        let Some(mut portal) = portal else {
             self.abort_after_error(false);
-            return Err(no_portal_error(portal));
+            return Err(no_portal_error(name));
         };
-        if matches!(taken.progress, PortalState::New) {
-            self.log().log_statement(&taken);
-            taken.is_paged = max_rows > 0;
-            taken.savepoints = self.transaction.savepoint_count();
+
+        if matches!(portal.progress, PortalState::New) {
+            self.log().log_statement(&portal);
+            portal.is_paged = max_rows > 0;
+            portal.savepoints = self.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
-            match self.start_portal(&mut taken, last && max_rows == 0).await {
-                Ok(running) => taken.progress = PortalState::Running(Box::new(running)),
-                Err(error) => return Err(self.fail_portal(portal, taken, error)),
+            match self.start_portal(&mut portal, last && max_rows == 0).await {
+                Ok(running) => portal.progress = PortalState::Running(Box::new(running)),
+                Err(error) => return Err(self.fail_portal(name, portal, error)),
             }
         } else {
-            taken.resumed_rows = Some(0);
+            portal.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
-            if let PortalState::Running(running) = &mut taken.progress {
+            if let PortalState::Running(running) = &mut portal.progress {
                 running.shape = self.settings.with_current_formats(&running.shape);
             }
         }
-        let runnable = self.transaction.check_not_failed().and_then(|()| taken.check_runnable(portal));
-        self.portals.insert(portal.to_owned(), taken);
+
+        let runnable = self.transaction.check_not_failed().and_then(|()| portal.check_runnable(name));
+        self.portals.insert(name.to_owned(), portal);
         self.abort_on_error(runnable)?;
-        self.active = ActiveWork::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
+
+        self.active = ActiveWork::Portal(name.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
 
+    /// Returns the next response to an Execute of the portal `name`. `left` is the remaining row limit.
     pub(crate) async fn next_portal_step(&mut self, name: String, mut left: Option<u64>) -> SqlResult<Option<Step>> {
         if let Some(copy) = &mut self.copy_in
             && let Some(step) = copy.take_copy_response()
@@ -214,12 +225,17 @@ impl Session {
             self.active = ActiveWork::Portal(name, left);
             return Ok(Some(step));
         }
+
         let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
         let mut step = match self.advance_portal(&mut portal, &mut left).await {
             Ok(step) => step,
             Err(error) => return Err(self.fail_portal(&name, portal, error)),
         };
-        step.iter_mut().for_each(|step| portal.adjust_resumed_tag(step));
+
+        if let Some(step) = &mut step {
+            portal.adjust_resumed_tag(step);
+        }
+
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
             self.active = ActiveWork::Portal(name, left);
@@ -243,6 +259,7 @@ impl Session {
             ActiveWork::Simple(queue) => queue.running_portal(),
             ActiveWork::Nothing | ActiveWork::Batch(_) => None,
         };
+
         if let Some(portal) = portal
             && let PortalState::Running(running) = &mut portal.progress
         {
@@ -256,6 +273,7 @@ impl Session {
     pub fn close_statement(&mut self, name: &str) {
         self.statements.remove(name);
     }
+
     /// Handles Close of a portal. An unknown name is not an error.
     pub fn close_portal(&mut self, name: &str) {
         self.portals.remove(name);
@@ -266,6 +284,7 @@ impl Session {
     pub async fn sync(&mut self) -> SqlResult<()> {
         self.active = ActiveWork::Nothing;
         self.copy_in = None;
+
         if self.transaction.in_block() {
             return Ok(());
         }

@@ -37,6 +37,7 @@ impl Session {
             let result = self.run_function_call(call).await;
             self.close_portal(NAME);
             self.close_statement(NAME);
+
             let value = result?;
             self.sync().await.map(|()| value)
         })
@@ -54,6 +55,7 @@ impl Session {
                 return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, message));
             }
         };
+
         if arguments.len() != types.len() {
             let supplied = arguments.len();
             let required = types.len();
@@ -61,10 +63,12 @@ impl Session {
                 format!("function call message contains {supplied} arguments but function requires {required}");
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
+
         let parameters = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");
         self.parse(NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(&name)), &types).await?;
         self.bind(NAME, NAME, &formats, arguments, &[result_format]).await?;
         self.execute(NAME, 0, true).await?;
+
         let mut row = BytesMut::new();
         while let Some(step) = self.next().await? {
             if let Step::Rows(batch) = step
@@ -73,6 +77,7 @@ impl Session {
                 batch.encode_row_in(0, &[result_format], self.client_encoding(), &mut row)?;
             }
         }
+
         // A row begins with the number of its columns.
         row.try_get_i16().map_err(|_| SqlError::internal("a function call has no result"))?;
         Ok(row.freeze())

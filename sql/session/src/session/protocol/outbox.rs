@@ -43,14 +43,16 @@ impl Outbox {
 
     /// Moves the notices of a command, which follow the first `earlier` ones, behind those that functions have raised.
     pub fn order_notices(&mut self, earlier: usize, backend: &Backend) {
-        self.take_notices_after(earlier).into_iter().for_each(|notice| backend.notice(notice));
+        for notice in self.take_notices_after(earlier) {
+            backend.notice(notice);
+        }
     }
 
     /// Removes one copy of each notice in `sent` from those that follow the first `earlier` ones.
     pub fn drop_repeated_notices(&mut self, earlier: usize, sent: &[SqlError]) {
         for sent in sent {
-            if let Some(at) = self.notices.iter().skip(earlier).position(|notice| notice == sent) {
-                self.notices.remove(earlier + at);
+            if let Some(index) = self.notices.iter().skip(earlier).position(|notice| notice == sent) {
+                self.notices.remove(earlier + index);
             }
         }
     }

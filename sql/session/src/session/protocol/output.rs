@@ -31,7 +31,11 @@ impl RowBuffer {
     pub fn push(&mut self, row: impl Iterator<Item = Value>) -> bool {
         self.count += 1;
         if !self.discards {
-            self.values.extend(row.inspect(|value| self.bytes += size_of::<Value>() + value_bytes(value)));
+            self.values.reserve(row.size_hint().0);
+            for value in row {
+                self.bytes += size_of::<Value>() + value_bytes(&value);
+                self.values.push(value);
+            }
         }
         self.bytes + self.count < BATCH_BYTES
     }

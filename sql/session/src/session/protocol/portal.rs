@@ -55,12 +55,10 @@ pub(crate) struct PreparedStatement {
 impl PreparedStatement {
     /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
     pub(crate) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
-        let command = Command::Empty;
-        let declared = Vec::new();
         PreparedStatement {
             sql,
-            command,
-            declared,
+            command: Command::Empty,
+            declared: Vec::new(),
             plan,
             analysis: None,
             unparsed: false,
@@ -169,7 +167,6 @@ impl Portal {
             result_form: ResultForm::Rows,
             cursor: None,
             progress: PortalState::New,
-
             hold: HoldState::No,
             is_paged: false,
             starts_at_bind: false,
@@ -179,23 +176,27 @@ impl Portal {
             savepoints: 0,
         }
     }
+
     /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
     pub(crate) fn request_batches(&mut self) {
         self.result_form = ResultForm::Batches;
         self.formats = vec![Format::Binary];
     }
+
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
         let is_reading = matches!(&self.progress, PortalState::Running(running) if running.is_reading());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
+
     /// Returns whether the portal's running query may lock rows before they are fetched.
     pub(crate) fn may_lock_ahead(&self) -> bool {
         let PortalState::Running(running) = &self.progress else { return false };
         let RowSource::Query(source) = &running.source else { return false };
         self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
     }
+
     /// Returns the portal's row source, if it has started in the executor.
     pub(crate) fn query_rows(&mut self) -> Option<&mut ExecutorRowSource> {
         let PortalState::Running(running) = &mut self.progress else { return None };
@@ -241,10 +242,11 @@ impl Portal {
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
         }
-        let field = |(at, field): (usize, &Field)| {
+
+        let field = |(index, field): (usize, &Field)| {
             let format = match self.formats.as_slice() {
                 [one] => *one,
-                each => each.get(at).copied().unwrap_or_default(),
+                formats => formats.get(index).copied().unwrap_or_default(),
             };
             Field { format, ..field.clone() }
         };
@@ -297,6 +299,7 @@ impl RunningStatement {
     pub(crate) fn completed(tag: impl Into<String>) -> Self {
         Self::with_tag(CommandTag::Fixed(tag.into()))
     }
+
     pub(crate) fn with_tag(tag: CommandTag) -> Self {
         static NO_COLUMNS: LazyLock<Arc<RowShape>> =
             LazyLock::new(|| Arc::new(RowShape { types: Vec::new(), settings: Default::default() }));
@@ -314,6 +317,7 @@ impl RunningStatement {
             is_autocommit: false,
         }
     }
+
     /// Returns whether the statement still has rows to read from its tables.
     pub(crate) fn is_reading(&self) -> bool {
         match &self.source {
@@ -330,6 +334,7 @@ impl RunningStatement {
         };
         count.ok_or_else(|| SqlError::internal("an INSERT without a count"))
     }
+
     /// Returns the text of CommandComplete; `None` for an empty query.
     pub(crate) fn tag(&self) -> Option<String> {
         match &self.tag {

@@ -96,7 +96,9 @@ impl Portals {
 
     /// Hands the portals that were started after the savepoint at this position over to the enclosing level.
     pub fn release(&mut self, savepoint: usize) {
-        self.0.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(savepoint));
+        for portal in self.0.values_mut() {
+            portal.savepoints = portal.savepoints.min(savepoint);
+        }
     }
 
     /// Closes the portals that were started after the savepoint at this position, and those that the rollback breaks.
@@ -106,7 +108,10 @@ impl Portals {
 
     /// Runs CLOSE ALL. Fails like [`Self::close_cursor`].
     pub fn close_all_cursors(&mut self) -> SqlResult<()> {
-        Vec::from_iter(self.0.keys().cloned()).iter().try_for_each(|name| self.close_cursor(name))
+        for name in Vec::from_iter(self.0.keys().cloned()) {
+            self.close_cursor(&name)?;
+        }
+        Ok(())
     }
 
     /// Fails with 42P03 if the name is taken, and with 53400 if there are too many portals.
@@ -172,8 +177,10 @@ impl Portals {
         else {
             return Ok(false);
         };
+
         rows.move_to(rows.position() + 1)?;
         rows.current(row)?;
+        // The values after the result's columns are the row's address, for WHERE CURRENT OF.
         rows.set_address(row.drain(query.column_types.len().min(row.len())..));
         Ok(true)
     }

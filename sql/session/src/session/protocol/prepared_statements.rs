@@ -47,6 +47,7 @@ impl PreparedStatements {
             }
             check_named_limit(self.0.len(), "prepared statements")?;
         }
+
         let named = (!name.is_empty()).then(source);
         self.0.insert(name.to_owned(), Arc::new(PreparedStatement { named, ..prepared }));
         Ok(())
@@ -61,7 +62,9 @@ impl PreparedStatements {
 
     /// Runs DISCARD PLANS: each prepared statement will be analysed again at its next use.
     pub fn discard_plans(&mut self) {
-        self.0.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
+        for prepared in self.0.values_mut() {
+            Arc::make_mut(prepared).analysis = None;
+        }
     }
 
     /// Classifies a statement as PostgreSQL's `GetCommandLogLevel` does.

@@ -31,6 +31,8 @@ impl Preparer<'_> {
                 .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
         };
         let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
+
+        // A failed transaction skips the cache, so that planning raises 25P02.
         let catalog = self.access.snapshot();
         if self.access.transaction.check_not_failed().is_ok()
             && let Some((plan, command, analysis)) =
@@ -44,12 +46,14 @@ impl Preparer<'_> {
                 ..PreparedStatement::new(sql.to_owned(), plan)
             });
         }
+
         if syntax::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
         let classified = utility::classify(sql, &self.access.backend.database.name)?;
         let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
         self.report_notices(&prepared, 0);
+
         if let Some(analysis) = &prepared.analysis {
             let scope = self.access.settings.cache_scope(&analysis.catalog);
             self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
@@ -62,10 +66,12 @@ impl Preparer<'_> {
     pub(crate) fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
         self.access.transaction.check_not_failed().ok()?;
         let sql = trim_statement(sql);
+
         let catalog = self.access.snapshot();
         let planner = &self.node.planner;
         let scope = self.access.settings.cache_scope(&catalog);
         let (plan, params) = planner.find_simple(sql, scope)?;
+
         let prepared =
             PreparedStatement { unparsed: true, simple: true, ..PreparedStatement::new(sql.to_owned(), plan) };
         Some(Portal::new(Arc::new(prepared), params))
@@ -81,13 +87,15 @@ impl Preparer<'_> {
         let catalog = self.access.snapshot();
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
+
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
         let is_in_function = self.access.transaction.is_in_function();
         let message = if is_in_function { outer.sql.clone() } else { self.access.backend.current_query() };
-        let before = outer.message_offset;
+
+        let message_offset = outer.message_offset;
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
-        self.report_notices(&prepared, before + *at);
-        let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
+        self.report_notices(&prepared, message_offset + *at);
+        let prepared = PreparedStatement { sql_offset: message_offset + *at, ..prepared };
         self.statements.add(&prepare.name, prepared, || PreparedInfo::new(&message, true, self.access.gateway))?;
         Ok(RunningStatement::completed("PREPARE"))
     }
@@ -104,6 +112,7 @@ impl Preparer<'_> {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
             ClassifiedStatement::Utility(utility) => utility,
         };
+
         self.access.transaction.check_not_failed()?;
         let plan = Arc::new(StatementPlan::from_kind(PlanKind::Utility));
         Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
@@ -119,14 +128,17 @@ impl Preparer<'_> {
         let session_snapshot = self.access.view().shared_session_snapshot_in(Arc::clone(&catalog));
         let options = PlanOptions { declared: &declared, session_snapshot: &session_snapshot };
         let plan = self.node.planner.plan(&sql, &command, &catalog, options);
+
         // In a failed transaction, 25P02 takes precedence over any planning error.
         if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
             self.access.transaction.check_not_failed()?;
         }
+
         let mut plan = plan?;
         if let Some(fields) = self.result_fields(&command) {
             plan.fields = Some(fields);
         }
+
         // Treat the inferred parameter types as declared, so that replanning keeps them.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let plan = Arc::new(plan);

@@ -36,21 +36,23 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
 
 /// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
 /// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
-fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> Option<String> {
+fn with_renamed_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, session_snapshot } = &**prepared.analysis.as_ref()?;
-    if before.of_kind(pg::ObjectKind::Type).all(|old_type| now.object(old_type.id) == Some(old_type))
-        || now.invalidates_beside_labels(before, prepared.plan.dependencies())
+    if before.of_kind(pg::ObjectKind::Type).all(|old_type| catalog.object(old_type.id) == Some(old_type))
+        || catalog.invalidates_beside_labels(before, prepared.plan.dependencies())
     {
         return None;
     }
+
     let before = before.shared();
-    let now = now.shared();
+    let catalog = catalog.shared();
     let parameters =
         Parameters { types: prepared.declared.iter().map(|pg_type| pg_type.oid()).collect(), is_open: false };
     let parsed = pg::parse(&prepared.sql).ok()?.pop()?;
     let query = Analyzer::new(&before, session_snapshot).with_parameters(parameters).statement(parsed.node()).ok()?;
-    let text = |catalog| Deparser::stored(catalog).analysed_under(&before).statement(&query, Rows::None).ok();
-    text(&now).filter(|renamed| Some(renamed) != text(&before).as_ref())
+
+    let deparse = |names| Deparser::stored(names).analysed_under(&before).statement(&query, Rows::None).ok();
+    deparse(&catalog).filter(|renamed| Some(renamed) != deparse(&before).as_ref())
 }
 
 impl Preparer<'_> {
@@ -61,6 +63,7 @@ impl Preparer<'_> {
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
         }
+
         let snapshot = self.access.snapshot();
         match &prepared.analysis {
             Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
@@ -76,6 +79,7 @@ impl Preparer<'_> {
         if portal.prepared.unparsed {
             return self.replan_by_shape(portal, snapshot);
         }
+
         let snapshot = portal_catalog(portal, snapshot);
         portal.plan = Arc::clone(&self.replan(&portal.prepared, snapshot)?.plan);
         Ok(())
@@ -92,20 +96,21 @@ impl Preparer<'_> {
         if portal.starts_at_bind || (portal.result_form != ResultForm::Rows && !plan.writes()) {
             return self.replace_key_plan(portal, catalog);
         }
+
         let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {
             return Ok(());
         };
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
             return Ok(());
         };
+
         let table = &plan.target().table;
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
         if is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
-            self.replace_key_plan(portal, catalog)
-        } else {
-            Ok(())
+            return self.replace_key_plan(portal, catalog);
         }
+        Ok(())
     }
 
     /// Replaces a portal's key plan (direct key accesses) with a plan for the executor.
@@ -113,6 +118,7 @@ impl Preparer<'_> {
         let prepared = &portal.prepared;
         let catalog = portal_catalog(portal, catalog);
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
+
         let options = PlanOptions {
             declared: &prepared.declared,
             session_snapshot: &self.access.view().session_snapshot_in(Arc::clone(&catalog)),
@@ -142,26 +148,32 @@ impl Preparer<'_> {
         prepared: &Arc<PreparedStatement>,
         snapshot: Arc<CatalogSnapshot>,
     ) -> SqlResult<Arc<PreparedStatement>> {
-        let used = prepared.plan.dependencies();
-        let now = self.access.view().session_snapshot_in(Arc::clone(&snapshot));
-        let renamed = with_renamed_labels(prepared, &snapshot);
-        let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
-        let valid = prepared.analysis.clone().filter(is_valid);
-        let analysis = valid.unwrap_or_else(|| {
-            Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(now.clone()) })
+        let dependencies = prepared.plan.dependencies();
+        let current_session = self.access.view().session_snapshot_in(Arc::clone(&snapshot));
+        let renamed_sql = with_renamed_labels(prepared, &snapshot);
+        // Keep the first analysis while it is valid, so that names and literals keep their meaning.
+        let is_valid =
+            |analysis: &Arc<Analysis>| renamed_sql.is_some() || !snapshot.invalidates(&analysis.catalog, &dependencies);
+        let valid_analysis = prepared.analysis.clone().filter(is_valid);
+        let analysis = valid_analysis.unwrap_or_else(|| {
+            Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(current_session.clone()) })
         });
+
         let version = snapshot.plan_version();
-        let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
-        let session_snapshot = pg::SessionSnapshot { user: now.user, ..(*analysis.session_snapshot).clone() };
+        let catalog = snapshot.without_later_namesakes(&analysis.catalog, &dependencies).map_or(snapshot, Arc::new);
+        let session_snapshot =
+            pg::SessionSnapshot { user: current_session.user, ..(*analysis.session_snapshot).clone() };
         let options = PlanOptions { declared: &prepared.declared, session_snapshot: &session_snapshot };
-        let plan = match &renamed {
+        let plan = match &renamed_sql {
             Some(sql) => self.node.planner.analyze(sql, &catalog, options),
             None => self.node.planner.plan(&prepared.sql, &prepared.command, &catalog, options),
         };
         let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
+
         if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
         }
+
         let plan = Arc::new(StatementPlan { version, ..plan });
         let replanned =
             Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
@@ -178,13 +190,15 @@ impl Preparer<'_> {
         let catalog = self.access.snapshot();
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
+
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;
         }
+
         let past = portal.plan.as_of.is_some() || self.access.transaction.is_as_of();
-        let entered =
+        let outcome =
             self.access.transaction.try_fast_path_lock(portal.plan.locks(), &catalog, past, self.access.catalog)?;
-        Ok((catalog, entered))
+        Ok((catalog, outcome))
     }
 }

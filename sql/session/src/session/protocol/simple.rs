@@ -48,10 +48,9 @@ impl Queue {
     /// Creates the queue of a Query message's statements, none of which has started.
     pub(crate) fn from_statements(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
         let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
-        let single = unstarted.len() == 1;
         Queue {
+            has_one_statement: unstarted.len() == 1,
             unstarted,
-            has_one_statement: single,
             current_portal: None,
             is_described: false,
             started_count: 0,
@@ -75,6 +74,7 @@ impl Session {
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
         self.portals.remove("");
+
         if let Some(portal) = self.preparer().cached_portal(sql) {
             let queue = Queue {
                 unstarted: VecDeque::new(),
@@ -87,15 +87,18 @@ impl Session {
             self.active = ActiveWork::Simple(Box::new(queue));
             return Ok(());
         }
+
         let queue = parse_message(&self.backend, sql);
         if queue.is_err() {
             self.transaction.message_us = None;
             self.abort_after_error(false);
         }
         let queue = Box::new(queue?);
-        let idle = matches!(self.transaction.state, TransactionState::Idle);
+
+        // Only a message that begins its own transaction can be retried as a whole.
+        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
         let statements =
-            if idle && !queue.has_one_statement { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
+            if is_idle && !queue.has_one_statement { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
         self.active = match Batch::new(queue, statements) {
             Ok(batch) => ActiveWork::Batch(batch),
             Err(queue) => ActiveWork::Simple(queue),
@@ -103,8 +106,12 @@ impl Session {
         Ok(())
     }
 
+    /// Returns the next response to a Query message, and leaves the rest of `queue` as the session's active work.
     pub(crate) async fn next_queue_step(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
-        queue.deferred_error.take().map_or(Ok(()), Err)?;
+        if let Some(error) = queue.deferred_error.take() {
+            return Err(error);
+        }
+
         loop {
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.take_copy_response()
@@ -112,12 +119,18 @@ impl Session {
                 self.active = ActiveWork::Simple(queue);
                 return Ok(Some(step));
             }
+
             let Some(mut portal) = queue.current_portal.take() else {
-                if self.next_statement(&mut queue).await? { continue } else { return Ok(None) }
+                if !self.next_statement(&mut queue).await? {
+                    return Ok(None);
+                }
+                continue;
             };
+
             if matches!(portal.progress, PortalState::New) {
                 self.log().log_statement(&portal);
                 let running = match self.start_portal(&mut portal, queue.has_one_statement).await {
+                    // As in PostgreSQL, a query that fails while computing rows sends its RowDescription first.
                     Err(error)
                         if portal.is_streaming
                             && let Some(fields) = portal.fields() =>
@@ -133,6 +146,7 @@ impl Session {
                 queue.current_portal = Some(portal);
                 continue;
             }
+
             if !queue.is_described {
                 queue.is_described = true;
                 if let Some(fields) = portal.fields() {
@@ -141,6 +155,7 @@ impl Session {
                     return Ok(Some(Step::Fields(fields)));
                 }
             }
+
             let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
                 Some(Step::Done(_) | Step::Empty) => self.finished_statement = Some(Arc::clone(&portal.prepared)),
@@ -153,39 +168,44 @@ impl Session {
 
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
-        let Some(SimpleStatement { sql, classified, char_offset: before }) = queue.unstarted.pop_front() else {
+        let Some(SimpleStatement { sql, classified, char_offset }) = queue.unstarted.pop_front() else {
             if !self.transaction.in_block() {
                 self.hold_cursors().await?;
                 self.commit().await?;
             }
             return Ok(false);
         };
+
         queue.started_count += 1;
         if queue.started_count.is_multiple_of(STATEMENTS_AT_ONCE) {
             yield_now().await;
         }
+
         // PREPARE and function definitions may contain `$n`, which get their values later.
-        let has_own = match &classified {
+        let has_own_parameters = match &classified {
             ClassifiedStatement::Command(Command::Explain(explain)) => explain.is_generic,
             ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
             ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
         };
-        let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
+        let checked = if has_own_parameters { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.preparer().prepare_classified(sql, classified, Vec::new()));
+
         let prepared = match planned {
-            Ok(prepared) => Arc::new(PreparedStatement { simple: true, message_offset: before, ..prepared }),
+            Ok(prepared) => Arc::new(PreparedStatement { simple: true, message_offset: char_offset, ..prepared }),
             Err(error) => {
                 self.abort_after_error(queue.has_one_statement);
-                return Err(error.shifted(before));
+                return Err(error.shifted(char_offset));
             }
         };
-        self.preparer().report_notices(&prepared, before);
+        self.preparer().report_notices(&prepared, char_offset);
+
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let sql = trim_statement(&prepared.sql);
             let planner = &self.node.planner;
             let scope = self.settings.cache_scope(&analysis.catalog);
             planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
+
         let formats = self.portals.simple_formats(&prepared.command);
         queue.current_portal = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)
@@ -200,24 +220,27 @@ impl Session {
     }
 }
 
+/// Splits a Query message into statements and parses all of them, so that a syntax error keeps any from running.
 fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
     let texts = split(sql);
     let mut unstarted = VecDeque::with_capacity(texts.len());
-    let mut at = 0;
+    let mut previous_begin = 0;
     let mut characters = 0;
     for text in &texts {
         // Error positions count from the start of the whole message.
         let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
-        characters += sql[at..begin].chars().count();
-        at = begin;
-        let before = u32::try_from(characters).unwrap_or(0);
+        characters += sql[previous_begin..begin].chars().count();
+        previous_begin = begin;
+        let char_offset = u32::try_from(characters).unwrap_or(0);
+
         let classified = utility::classify(text, &backend.database.name).map_err(|error| {
-            let ended = sql[begin + text.len()..].starts_with(';');
-            let error = if ended { error.before_semicolon(text) } else { error };
-            error.shifted(before)
+            let has_semicolon = sql[begin + text.len()..].starts_with(';');
+            let error = if has_semicolon { error.before_semicolon(text) } else { error };
+            error.shifted(char_offset)
         })?;
-        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, char_offset: before });
+        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, char_offset });
     }
+
     if unstarted.is_empty() {
         unstarted.push_back(SimpleStatement {
             sql: String::new(),

@@ -82,6 +82,7 @@ impl SessionLog<'_> {
             }
             return;
         }
+
         let query = self.backend.current_query();
         let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
         let statement = Vec::from_iter(statements).join("; ");
@@ -102,7 +103,8 @@ fn logged_parameters(settings: &Settings, portal: &Portal) -> Option<String> {
     if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
         return None;
     }
-    let shown = |datum: &Datum, pg_type: PgType| {
+
+    let to_literal = |datum: &Datum, pg_type: PgType| {
         if datum.is_null() {
             return "NULL".to_owned();
         }
@@ -111,9 +113,10 @@ fn logged_parameters(settings: &Settings, portal: &Portal) -> Option<String> {
         let head = &value[..value.floor_char_boundary(limit)];
         format!("'{}{}'", head.replace('\'', "''"), if head.len() < value.len() { "..." } else { "" })
     };
-    let mut all = String::new();
+
+    let mut list = String::new();
     for ((datum, pg_type), number) in portal.params.iter().zip(&portal.prepared.plan.param_types).zip(1..) {
-        let _ = write!(all, "{}${number} = {}", if number > 1 { ", " } else { "" }, shown(datum, *pg_type));
+        let _ = write!(list, "{}${number} = {}", if number > 1 { ", " } else { "" }, to_literal(datum, *pg_type));
     }
-    Some(all)
+    Some(list)
 }

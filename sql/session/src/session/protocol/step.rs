@@ -81,17 +81,21 @@ impl RowBatch {
         debug_assert_eq!(datums.len(), rows * shape.types.len());
         RowBatch { shape, row_count: rows, data: RowData::Datums(datums) }
     }
+
     pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
         RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
     }
+
     pub(crate) fn from_columns(batch: RecordBatch, types: Vec<ColumnType>, settings: FormatSettings) -> Self {
         let shape = Arc::new(RowShape { types, settings });
         RowBatch { shape, row_count: batch.num_rows(), data: RowData::Columns(batch) }
     }
+
     /// Returns the columnar engine's batch, if the rows are one.
     pub(crate) fn columns(&self) -> Option<&RecordBatch> {
         if let RowData::Columns(batch) = &self.data { Some(batch) } else { None }
     }
+
     /// Converts the rows of a portal that has requested batches. Fails with 0A000 for a value that Arrow cannot hold.
     pub fn to_arrow(&self, encoder: &Encoder) -> SqlResult<RecordBatch> {
         match &self.data {
@@ -99,23 +103,28 @@ impl RowBatch {
             _ => encoder.encode_rows(self.row_count, |row, column| self.datum(row, column)),
         }
     }
+
     /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.row_count
     }
+
     /// Returns whether the batch has no rows.
     pub fn is_empty(&self) -> bool {
         self.row_count == 0
     }
+
     /// Returns the number of columns.
     pub fn width(&self) -> usize {
         self.shape.types.len()
     }
+
     /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> RowBatch {
         let at = at.min(self.row_count);
         let rest = self.row_count - at;
         self.row_count = at;
+
         let data = match &mut self.data {
             RowData::Datums(datums) => RowData::Datums(datums.split_off(at * self.shape.types.len())),
             RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
@@ -123,6 +132,7 @@ impl RowBatch {
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data }
     }
+
     /// Returns a copy of `count` rows from `at` on. The range must be within the batch.
     pub fn slice(&self, at: usize, count: usize) -> RowBatch {
         let width = self.shape.types.len();
@@ -133,6 +143,7 @@ impl RowBatch {
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: count, data }
     }
+
     /// About how many bytes of memory the rows take.
     pub fn bytes(&self) -> usize {
         match &self.data {
@@ -141,23 +152,26 @@ impl RowBatch {
             RowData::Columns(batch) => batch.get_array_memory_size(),
         }
     }
+
     /// Returns the value at this row and column. `row` must be less than [`RowBatch::len`].
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
             RowData::Stored(rows) => rows.datum(row, column),
             RowData::Columns(batch) => {
-                let of = self.shape.types[column];
-                values::datum(values_of(&batch.column(column).slice(row, 1), of)?.swap_remove(0), of)
+                let column_type = self.shape.types[column];
+                values::datum(values_of(&batch.column(column).slice(row, 1), column_type)?.swap_remove(0), column_type)
             }
         }
     }
+
     /// Appends the body of a DataRow message for `row`, which must be less than [`RowBatch::len`].
     ///
     /// As in a Bind message, `formats` is empty (all text), has one element for all columns, or one per column.
     pub fn encode_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
         let width = self.shape.types.len();
         out.put_i16(width as i16);
+
         let mut scratch = String::new();
         let stored = if let RowData::Stored(rows) = &self.data { rows.values(row)? } else { Vec::new() };
         for column in 0..width {
@@ -180,12 +194,14 @@ impl RowBatch {
         }
         Ok(())
     }
+
     /// Like [`RowBatch::encode_row`], for a client with this encoding. Fails with 22P05 for a character that it lacks.
     pub fn encode_row_in(&self, row: usize, formats: &[Format], to: pg::Encoding, out: &mut BytesMut) -> SqlResult<()> {
         let start = out.len();
         self.encode_row(row, formats, out)?;
         copy_format::recode::row(out, start, &self.shape.types, formats, to)
     }
+
     /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
     /// `char(n)`, whose padding needs a character count.
     #[inline]
@@ -196,6 +212,7 @@ impl RowBatch {
             PgType::Bpchar => (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.len()),
             _ => 0,
         };
+
         out.extend_from_slice(&((text.len() + blanks) as i32).to_be_bytes());
         out.extend_from_slice(text);
         if blanks > 0 {
@@ -203,6 +220,7 @@ impl RowBatch {
         }
         true
     }
+
     fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
         let column_type = self.shape.types[column];
         match (datum, format) {
@@ -216,11 +234,12 @@ impl RowBatch {
                 put_cell(scratch, out);
             }
             (_, Format::Binary) => {
-                let at = out.len();
+                // The length is known only afterwards, so reserve its four bytes.
+                let start = out.len();
                 out.put_i32(0);
                 binary::send(datum, column_type, &self.shape.settings, out);
-                let len = (out.len() - at - 4) as i32;
-                out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+                let len = (out.len() - start - 4) as i32;
+                out[start..start + 4].copy_from_slice(&len.to_be_bytes());
             }
         }
     }

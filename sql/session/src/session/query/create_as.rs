@@ -43,15 +43,18 @@ impl Session {
         Box::pin(async move {
             self.open_transaction(false)?;
             self.transaction().admit_write("CREATE TABLE AS", false)?;
+
             let (create, types, params) = self.resolve_execute(create, types, params).await?;
             let outcome = self.make_and_fill(&create, &types, &params, false).await?;
             if single {
                 self.commit().await?;
             }
-            Ok(RunningStatement::completed(match outcome {
+
+            let tag = match outcome {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
-            }))
+            };
+            Ok(RunningStatement::completed(tag))
         })
     }
 
@@ -66,14 +69,16 @@ impl Session {
         let Some(name) = self.create_result_table(create, types, is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
-        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
+
+        let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
             let (text, insert) = insert_command(create, &name)?;
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
         } else {
             CreateAsOutcome::Empty
         };
-        set_protection(&mut self.transaction(), lifted)?;
+        set_protection(&mut self.transaction(), saved_protection)?;
+
         self.finish_result_table(create, name, is_view).await.map(|()| outcome)
     }
 
@@ -108,6 +113,7 @@ impl Session {
             CreateTable { columns: result_columns(&mut self.preparer(), create, types)?, ..create.table.clone() };
         let (mut name, exists) = self.view().resolve_new_name(&table)?;
         let final_name = &create.table.name.name;
+
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
         // scratch name until the table is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, final_name.clone())).is_ok();
@@ -115,10 +121,11 @@ impl Session {
             name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
             table.name.name.clone_from(&name.name);
         }
-        let notices = self.outbox.notice_count();
+
+        let notice_count = self.outbox.notice_count();
         self.run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
-        let is_created = self.outbox.notice_count() == notices;
+        let is_created = self.outbox.notice_count() == notice_count;
         if is_created && (is_view || may_hide) {
             Box::pin(self.transaction().postpone_recording(&name)).await?;
         }
@@ -141,6 +148,7 @@ impl Session {
             };
             self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
+
         if name.name != *final_name {
             let table = self.snapshot().relation(&name)?.id;
             let actions = vec![AlterAction::Rename(final_name.clone())];
@@ -184,6 +192,7 @@ pub(crate) fn allow_owner_to_fill(
     if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
         return Ok(None);
     }
+
     set_protection(access, Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
     Ok(Some((table, protection)))
 }
@@ -212,26 +221,29 @@ fn result_columns(
         .and_then(|query| preparer.prepare_command(create.query.clone(), without_key_plan(&query), types.to_vec()));
     let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
     preparer.report_notices(&query, create.query_at as u32);
+
     let collations = match query.plan.queries() {
         [only] => ddl::table::collation::of_result(only.catalog(), only.statement())?,
         _ => Vec::new(),
     };
+
     let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
     if create.columns.len() > fields.len() {
         return Err(SqlError::syntax("too many column names were specified"));
     }
-    let analysed = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
-    let column = |(at, field): (usize, &crate::field::Field)| {
-        let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
+
+    let analysed_types = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
+    let column = |(index, field): (usize, &crate::field::Field)| {
+        let name = create.columns.get(index).cloned().unwrap_or_else(|| field.name.to_string());
         let column_type = match field.column_type.pg_type {
             PgType::Unknown => PgType::Text.plain(),
             // The client sees a table's row type as `record`, unless a column has that type already.
-            _ if let Some(oid) = analysed.get(at).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
+            _ if let Some(oid) = analysed_types.get(index).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
                 PgType::Other(*oid).plain()
             }
             _ => field.column_type,
         };
-        let collation = collations.get(at).cloned().flatten();
+        let collation = collations.get(index).cloned().flatten();
         ColumnDefinition { name, type_name: Some(type_name::of(column_type)), collation, ..ColumnDefinition::default() }
     };
     Ok(fields.iter().enumerate().map(column).collect())

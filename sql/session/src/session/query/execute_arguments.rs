@@ -44,14 +44,14 @@ fn analyze_arguments(
             analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None).map_err(located)?;
         let from = value.ty;
         let to = pg_type.oid();
-        let at = value.place();
+        let position = value.place();
 
         let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
             let number = targets.len() + 1;
             let from = analyzer.type_text(from);
             let to = analyzer.type_text(to);
             let message = format!("parameter ${number} of type {from} cannot be coerced to the expected type {to}");
-            let error = pg::Error::new(pg::SqlState::DATATYPE_MISMATCH, message).with_position(at);
+            let error = pg::Error::new(pg::SqlState::DATATYPE_MISMATCH, message).with_position(position);
             return Err(located(error.with_hint("You will need to rewrite or cast the expression.")));
         };
         targets.push(tree::target(value));
@@ -151,10 +151,11 @@ impl Session {
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let (prepared, params) = self.bind_execute_arguments(execute).await?;
-        let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
-        if !runs {
+        let is_runnable = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
+        if !is_runnable {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
+
         let formats = outer.formats.clone();
         let is_paged = outer.is_paged;
         let rule_rows = outer.rule_rows.clone();

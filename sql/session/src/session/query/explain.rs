@@ -62,12 +62,10 @@ impl Session {
             let column_type = explain.result_type().plain();
             let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
             let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
+
             let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
-            Ok(super::run::completed_with_rows(
-                shape,
-                Rows { count: datums.len(), datums },
-                CommandTag::Fixed("EXPLAIN".to_owned()),
-            ))
+            let rows = Rows { count: datums.len(), datums };
+            Ok(super::run::completed_with_rows(shape, rows, CommandTag::Fixed("EXPLAIN".to_owned())))
         })
     }
 
@@ -77,6 +75,7 @@ impl Session {
         if !explain.is_generic {
             check_no_parameters(text)?;
         }
+
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = without_key_plan(&explain.inner.command);
         self.explain_rows(&explain, &[], &[], false).await
@@ -92,6 +91,7 @@ impl Session {
     ) -> SqlResult<Vec<String>> {
         let mark = PathMark::now();
         self.open_transaction(false)?;
+
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
@@ -103,17 +103,22 @@ impl Session {
             _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
-        let returned = self.transaction().return_unused_values();
+
+        // Unused sequence values are given back even if the statement has failed.
+        let give_back = self.transaction().return_unused_values();
         let mut queries = queries?;
-        returned?;
+        give_back?;
+
         if commits {
             self.commit().await?;
         }
+
         if let Some(last) = queries.last_mut().filter(|_| explain.options.analyze && explain.options.summary)
             && let round_trips @ 1.. = mark.round_trips() as usize
         {
             last.summary.insert(0, ("Sequential Round Trips", round_trips.into()));
         }
+
         // IF NOT EXISTS found that the table exists.
         let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
         let has_rows = !is_skipped || !matches!(explain.options.format, explain::Format::Text);
@@ -128,10 +133,11 @@ impl Session {
         params: &[Datum],
         options: Options,
     ) -> SqlResult<Vec<ExplainQuery>> {
-        let began = self.gateway.config().clock.now();
+        let start_time = self.gateway.config().clock.now();
         let prepared = self.preparer().prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         self.preparer().report_notices(&prepared, inner.at);
+
         let portal = match &inner.command {
             Command::Execute(execute) => {
                 let bound = self.bind_execute_arguments(execute).await.map_err(|error| error.shifted(inner.at));
@@ -146,7 +152,7 @@ impl Session {
             }
             _ => Portal::new(Arc::new(prepared), params.to_vec()),
         };
-        Box::pin(self.explain_portal(portal, options, began)).await
+        Box::pin(self.explain_portal(portal, options, start_time)).await
     }
 
     /// Explains the query of a new table or materialized view. With ANALYZE, creates the relation and explains the
@@ -163,22 +169,28 @@ impl Session {
             Some(Utility::CreateMaterializedView(create)) => (create, true),
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
+
         let (create, types, params) = self.resolve_execute(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
+
         let (_, exists) = self.view().resolve_new_name(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner(&inner, &types, &params, explain.options).await;
         }
+
         let name = self.create_result_table(&create, &types, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
-            (inner.sql, inner.command) = insert_command(&create, &name)?;
+            let (sql, command) = insert_command(&create, &name)?;
+            inner.sql = sql;
+            inner.command = command;
         }
         let options = Options { analyze: create.with_data, ..explain.options };
-        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
+
+        let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let queries = self.explain_inner(&inner, &types, &params, options).await?;
-        set_protection(&mut self.transaction(), lifted)?;
+        set_protection(&mut self.transaction(), saved_protection)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 
@@ -186,12 +198,13 @@ impl Session {
         &mut self,
         mut portal: Portal,
         options: Options,
-        began: kv::Instant,
+        start_time: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let mut first_plan = self.lock_and_plan(&mut portal, false).await?.plan;
         let plan = Arc::clone(&portal.plan);
-        let planning = time_since(&self.gateway, began);
+        let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
+
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
@@ -199,18 +212,19 @@ impl Session {
                     self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
-                let each = statement
+                let reports = statement
                     .queries
                     .iter()
                     .map(|query| self.explain_query(query, first_plan.take(), &parameters, options));
-                each.collect::<SqlResult<_>>()?
+                reports.collect::<SqlResult<_>>()?
             }
             _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
         };
+
         let with_summary = |ExplainedQuery { plan, time, trips }| {
             let summary = [
                 options.analyze.then(|| ("Total Round Trips", Property::from(trips.requests()))),
-                Some(("Planning Time", Property::Time(planning))),
+                Some(("Planning Time", Property::Time(planning_time))),
                 options.analyze.then_some(("Execution Time", Property::Time(time))),
             ];
             let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.changed_for_planner())));
@@ -227,31 +241,37 @@ impl Session {
         parameters: &[Value],
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
-        let began = self.gateway.config().clock.now();
+        let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         let mut executor = if options.analyze {
             self.transaction.round_trips = Some(trips.clone());
-            let measured = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
-            let mut running = self.start_query(query, parameters.to_vec(), measured)?;
+            let query_options = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
+            let mut running = self.start_query(query, parameters.to_vec(), query_options)?;
             running.fetch_rows(self, |_, _| Ok(true))?;
             running.finish(self)?;
             running.executor
         } else {
-            let plan =
-                plan.map_or_else(|| self.plan_query(query, parameters), |chosen| Ok(Arc::clone(&chosen.plan)))?;
+            let plan = match plan {
+                Some(cached) => Arc::clone(&cached.plan),
+                None => self.plan_query(query, parameters)?,
+            };
             executor::check_replica_identities(&plan, &self.snapshot())?;
             let (reader, _) = self.guard().block_on(self.transaction().reader())??;
             let spill = self.transaction.cumulative.spill.clone();
             Executor::start(plan, parameters.to_vec(), Some(reader), spill, Demand::All)
         };
-        let time = time_since(&self.gateway, began);
+        let time = time_since(&self.gateway, start_time);
+
         let gateway = Arc::clone(&self.gateway);
         let plan = Arc::clone(executor.plan());
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);
-        for measured in &executor.state.instrumentation {
-            trips.include(&measured.round_trips);
-            measured.columnar.iter().for_each(|top| add_columnar_trips(&trips, top));
+        for node in &executor.state.instrumentation {
+            trips.include(&node.round_trips);
+            if let Some(top) = &node.columnar {
+                add_columnar_trips(&trips, top);
+            }
         }
+
         let scope = HostScope { query: Some(query), ..HostScope::default() };
         let catalog = self.snapshot();
         let plan = self.with_runtime(query.statement().catalog(), scope, |host, runtime| {
@@ -277,11 +297,13 @@ impl Session {
         let settings = self.settings.format.clone();
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
-        let began = self.gateway.config().clock.now();
+
+        let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         if !options.analyze {
             return Ok(ExplainedQuery { plan, time: Duration::ZERO, trips });
         }
+
         self.transaction.round_trips = Some(trips.clone());
         portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
         let tag = loop {
@@ -291,8 +313,9 @@ impl Session {
                 _ => return Err(SqlError::internal("an explained statement has ended without a tag")),
             }
         };
+
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-        let time = time_since(&self.gateway, began);
+        let time = time_since(&self.gateway, start_time);
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
         Ok(ExplainedQuery { plan, time, trips })
@@ -308,10 +331,14 @@ pub(super) fn without_key_plan(command: &Command) -> Command {
 }
 
 fn add_columnar_trips(total: &RoundTrips, operator: &ColumnarOperator) {
-    operator.trips.iter().for_each(|trips| total.include(trips));
-    operator.inputs.iter().for_each(|input| add_columnar_trips(total, input));
+    if let Some(trips) = &operator.trips {
+        total.include(trips);
+    }
+    for input in &operator.inputs {
+        add_columnar_trips(total, input);
+    }
 }
 
-fn time_since(gateway: &Gateway, began: kv::Instant) -> Duration {
-    gateway.config().clock.now().since(began)
+fn time_since(gateway: &Gateway, start_time: kv::Instant) -> Duration {
+    gateway.config().clock.now().since(start_time)
 }

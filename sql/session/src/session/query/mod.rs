@@ -103,21 +103,31 @@ impl PlanMaker for SessionPlanMaker<'_> {
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
         let statement = query.statement();
+
         self.session.node.planner.count_run();
         self.session.with_runtime(
             statement.catalog(),
             HostScope { query: Some(query), ..HostScope::default() },
             |host, runtime| {
+                // The planner's callback cannot fail. So it notes its error, which is raised after planning.
                 let versions = RefCell::new(Vec::<(Table, u64)>::new());
                 let failure = RefCell::new(Ok(()));
                 let statistics = |table: &Table| {
-                    let read = || host.guard.block_on(gateway.statistics().of_table(table))?;
-                    let found = gateway.statistics().cached(table).map_or_else(read, Ok);
-                    let found = found.map_err(|error| *failure.borrow_mut() = Err(error)).ok()?;
-                    versions.borrow_mut().push((Arc::clone(table), found.as_ref().map_or(0, |found| found.version())));
-                    found
+                    let load = || host.guard.block_on(gateway.statistics().of_table(table))?;
+                    let statistics = match gateway.statistics().cached(table).map_or_else(load, Ok) {
+                        Ok(statistics) => statistics,
+                        Err(error) => {
+                            *failure.borrow_mut() = Err(error);
+                            return None;
+                        }
+                    };
+
+                    let version = statistics.as_ref().map_or(0, |statistics| statistics.version());
+                    versions.borrow_mut().push((Arc::clone(table), version));
+                    statistics
                 };
-                let calls = pg::user_function_calls();
+
+                let calls_before = pg::user_function_calls();
                 let plan = planner::plan(PlanRequest {
                     statement,
                     catalog: query.catalog(),
@@ -136,10 +146,14 @@ impl PlanMaker for SessionPlanMaker<'_> {
                     has_dead_rows,
                 })?;
                 failure.into_inner()?;
+
                 let mut plan = CachedPlan::new(plan, query);
-                plan.scanned.iter().try_for_each(|table| table.check_populated())?;
+                for table in &plan.scanned {
+                    table.check_populated()?;
+                }
                 plan.statistics = versions.into_inner();
-                plan.is_private = pg::user_function_calls() != calls;
+                // A plan for which a user's function has run may depend on this session's state.
+                plan.is_private = pg::user_function_calls() != calls_before;
                 plan.statistics.sort_by_key(|(table, _)| table.id);
                 plan.statistics.dedup_by_key(|(table, _)| table.id);
                 Ok(plan)
@@ -152,7 +166,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
             .gateway
             .statistics()
             .cached(table)
-            .map_or(u64::MAX, |found| found.map_or(0, |found| found.version()))
+            .map_or(u64::MAX, |cached| cached.map_or(0, |statistics| statistics.version()))
     }
 }
 
@@ -173,16 +187,20 @@ impl Session {
             Some(reader) => reader.main().read_ts_taken(),
             None => self.transaction.as_open_mut().and_then(|open| open.fixed_snapshot()),
         };
-        let typed = self.settings.parsed;
-        let columnar = match typed.columnar {
+
+        let parsed_settings = self.settings.parsed;
+        let columnar = match parsed_settings.columnar {
             ColumnarMode::Auto if options.takes_batches => ColumnarMode::AutoForBatches,
             mode => mode,
         };
         let settings = PlanSettings { columnar, wanted_rows: options.demand.rows() };
+
         let mut maker =
             SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
-        let mode = options.plan_cache_mode.unwrap_or(typed.plan_cache_mode);
+        let mode = options.plan_cache_mode.unwrap_or(parsed_settings.plan_cache_mode);
         let plan = query.plan(parameters, settings, mode, &mut maker)?;
+
+        // The cached plan assumes a current snapshot. If it is wrong for this one, make a plan that is not cached.
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
         let has_dead_rows = maker.session.transaction.may_have_dead_rows(&plan.scanned, query.catalog());
@@ -204,8 +222,11 @@ impl Session {
             if plan.locks.is_empty() || self.transaction().lock_while_valid(query, &plan.locks)? {
                 return Ok(plan);
             }
+
             let catalog = self.snapshot();
-            if plan.scanned.iter().any(|table| catalog.by_id(table.id).is_none_or(|now| now.columns != table.columns)) {
+            let is_changed =
+                |table: &Table| catalog.by_id(table.id).is_none_or(|current| current.columns != table.columns);
+            if plan.scanned.iter().any(is_changed) {
                 return Err(SqlError::serialization("A table was changed while the statement waited for it."));
             }
             *query = CachedQuery::new(query.statement().clone(), Arc::clone(query.text()), &catalog)?;
@@ -221,10 +242,15 @@ impl Session {
         mut options: QueryOptions,
     ) -> SqlResult<RunningQuery> {
         let mut query = Arc::clone(query);
-        let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
+        let plan = match options.plan.take() {
+            Some(plan) => plan,
+            None => self.plan_and_lock(&mut query, &parameters, &options)?,
+        };
+
         self.transaction().check_query_access(&query)?;
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
+
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {
                 Some(reader) => (reader, None),
@@ -233,6 +259,7 @@ impl Session {
                     (reader.within(&self.transaction.fills).as_statement(), filling)
                 }
             };
+
             // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
             // so that the query does not see commits made during that wait.
             if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
@@ -241,19 +268,23 @@ impl Session {
             if !plan.scanned_enums.is_empty() {
                 Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
             }
+
             let mut access = self.transaction();
             access.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
             access.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
+
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
         let fills =
             (filling.is_some() && query.writes).then(|| written_new_tables(&self.transaction.fills, &query, &reader));
+
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
             executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);
         }
+
         let QueryOptions { scope, may_commit, .. } = options;
         Ok(RunningQuery {
             query,
@@ -304,9 +335,11 @@ impl RunningQuery {
         let RunningQuery { query, executor, reader, new_tables: fills, scope, may_commit, .. } = self;
         let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));
         session.transaction.active_queries.push(Arc::clone(query));
+
         let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
         let result =
             session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
+
         session.transaction.active_queries.pop();
         if let Some(fills) = outer_fills {
             session.transaction.fills = fills;
@@ -323,17 +356,21 @@ impl RunningQuery {
         if let Some(error) = self.deferred_error.take() {
             return Err(*error);
         }
+
+        if self.is_exhausted {
+            return Ok(true);
+        }
+
         let mut count = 0;
-        self.is_exhausted = self.is_exhausted
-            || self.with_executor(session, |executor, host, runtime| {
-                while executor.next_row(host, runtime)? {
-                    count += 1;
-                    if !sink(executor, runtime)? {
-                        return Ok(false);
-                    }
+        self.is_exhausted = self.with_executor(session, |executor, host, runtime| {
+            while executor.next_row(host, runtime)? {
+                count += 1;
+                if !sink(executor, runtime)? {
+                    return Ok(false);
                 }
-                Ok(true)
-            })?;
+            }
+            Ok(true)
+        })?;
         self.row_count += count;
         Ok(self.is_exhausted)
     }
@@ -344,12 +381,14 @@ impl RunningQuery {
         if self.query.write_kind.is_some() {
             self.fetch_rows(session, |_, _| Ok(true))?;
         }
+
         if self.query.writes {
             tracing::trace!(write_path = "executor");
             if self.executor.needs_finish() {
                 self.with_executor(session, |executor, host, runtime| executor.finish(host, runtime))?;
             }
         }
+
         if let Some(filling) = self.new_table_txn.take() {
             thread::block_on(Box::pin(session.transaction().commit_filling(Some(filling))))??;
         }
@@ -363,8 +402,9 @@ fn written_new_tables(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -
     let mut fills = outer.clone();
     let catalog = query.catalog();
     let newest = reader.reading_newest();
-    let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
-    for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
+
+    let written_tables = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+    for table in written_tables.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
         fills.include(table.storage_id, &newest);
     }
     fills

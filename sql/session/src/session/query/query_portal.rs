@@ -99,21 +99,27 @@ impl ExecutorRowSource {
         if self.is_reversible() {
             return self.read_reversible(session, left, buffer);
         }
+
         let width = self.query.column_types.len();
         let ExecutorRowSource { running, rows, .. } = self;
         if *left < 0 && !rows.is_scrollable() {
             return Err(forward_only());
         }
+
+        // First return the rows that are already stored.
         let mut row = Vec::new();
         while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
             rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
             let is_on_row = rows.current(&mut row)?;
             *left = if is_on_row { *left - left.signum() } else { 0 };
+            // The values after the result's columns are the row's address, for WHERE CURRENT OF.
             rows.set_address(row.drain(width.min(row.len())..));
             if is_on_row && !buffer.push(row.drain(..)) {
                 return Ok(());
             }
         }
+
+        // Then let the query compute further rows.
         if let Some(query) = running.as_mut().filter(|_| *left > 0) {
             let is_exhausted = query.fetch_rows(session, |executor, _| {
                 rows.pass(executor.row())?;
@@ -125,10 +131,16 @@ impl ExecutorRowSource {
             if !is_exhausted {
                 return Ok(());
             }
+
             query.finish(session)?;
             *running = None;
         }
-        if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
+
+        // Rows were asked for beyond the last one, so the cursor ends up after it.
+        if std::mem::take(left) > 0 {
+            rows.move_to(rows.count() + 1)?;
+        }
+        Ok(())
     }
 
     /// Like [`ExecutorRowSource::read_rows`], for a cursor whose executor is reversible.
@@ -136,6 +148,7 @@ impl ExecutorRowSource {
         let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         let width = query.column_types.len();
         let direction = if *left < 0 { Direction::Backward } else { Direction::Forward };
+
         running.with_executor(session, |executor, host, runtime| {
             while *left != 0 {
                 let is_on_row = executor.step(direction, host, runtime)?;
@@ -157,6 +170,7 @@ impl ExecutorRowSource {
         if !self.is_reversible() {
             return self.rows.move_to(position);
         }
+
         if may_rewind && position <= self.rows.count() / 2 {
             self.rewind();
         }
@@ -180,6 +194,7 @@ impl ExecutorRowSource {
     /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
     pub(crate) fn seek(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<i64> {
         let position = self.rows.position();
+        // A jump stops just short of its target, so that reading one row returns the target.
         let offset = match motion {
             CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=self.rows.count()).contains(&position) => {
                 return Ok(0);
@@ -204,10 +219,13 @@ impl ExecutorRowSource {
         if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
             return Ok((1..=self.rows.count()).contains(&self.rows.position()).into());
         }
+
+        // MOVE BACKWARD ALL need not compute the rows that it passes.
         let rows_behind = self.rows.position().saturating_sub(1);
         if motion == CursorMotion::By(-i64::MAX) && self.rewind() {
             return Ok(rows_behind);
         }
+
         let left = self.seek(session, motion)?;
         self.skip_rows(session, left)
     }
@@ -228,9 +246,11 @@ impl ExecutorRowSource {
         let is_at_end = self.is_at_end();
         let has_rewound = self.rewind();
         self.materialize(session)?;
+
         if !has_rewound {
             return Ok(());
         }
+
         self.rows.hold();
         let end = self.rows.count() + 1;
         self.rows.move_to(if is_at_end { end } else { position.min(end) })
@@ -264,6 +284,7 @@ impl Session {
     pub(crate) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
+
         // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
         self.transaction().propagate_read_only()?;
         if statement.has_domain_parameters {
@@ -273,6 +294,7 @@ impl Session {
                 Ok(analysed.check_parameters(&parameters, runtime)?)
             })?;
         }
+
         let demand = portal.expected_row_demand();
         let takes_batches = portal.takes_batches(statement);
         let options = QueryOptions { demand, takes_batches, ..QueryOptions::default() };
@@ -294,21 +316,25 @@ impl Session {
             portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
             &self.transaction.cumulative.spill,
         );
-        let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
+
+        // Rules can make several queries of one statement. The client gets the rows of at most one of them.
+        let mut shown_index = statement.main.filter(|_| portal.plan.fields.is_some());
         if !matches!(portal.rule_rows, RuleSelectRows::Discarded)
-            && let Some((at, fields)) = statement.select_action()?
+            && let Some((index, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
             result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-            shown = Some(at);
+            shown_index = Some(index);
             portal.rule_rows = RuleSelectRows::Returned(fields);
         }
+
         let BoundPlan { mut parameters, mut plan } = bound;
         let mut count = 0;
-        let mut streamed = None;
-        for (at, query) in statement.queries.iter().enumerate() {
+        let mut streamed_query = None;
+        for (index, query) in statement.queries.iter().enumerate() {
             let parameters =
-                if at + 1 == statement.queries.len() { std::mem::take(&mut parameters) } else { parameters.clone() };
+                if index + 1 == statement.queries.len() { std::mem::take(&mut parameters) } else { parameters.clone() };
+
             let is_paged = portal.is_paged && statement.is_streamed();
             let demand = if is_paged { Demand::About(1) } else { Demand::All };
             let options = QueryOptions {
@@ -318,39 +344,52 @@ impl Session {
                 ..QueryOptions::default()
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
+
             if statement.is_streamed() {
                 if is_paged {
                     running.pin_snapshot(self)?;
                 } else if portal.takes_batches(statement) {
                     self.start_batches(&mut running, portal)?;
                 }
-                streamed = Some(running);
+                streamed_query = Some(running);
                 portal.is_streaming = true;
                 break;
             }
+
+            // Any other query runs to its end now, and its rows are stored.
             let writes = &mut running.executor.state.writes;
             writes.commit_follows = single && !is_retry && statement.queries.len() == 1;
             writes.is_repeatable = writes.commit_follows && self.transaction.is_repeatable(portal);
-            let is_main = statement.main == Some(at);
-            let keeps = shown == Some(at);
-            running.fetch_rows(
-                self,
-                |executor, _| if keeps { rows.store(executor.row()).map(|()| true) } else { Ok(true) },
-            )?;
-            let processed = running.finish(self)?;
-            count = if is_main { processed } else { count };
+
+            let is_main = statement.main == Some(index);
+            let keeps_rows = shown_index == Some(index);
+            running.fetch_rows(self, |executor, _| {
+                if keeps_rows {
+                    rows.store(executor.row())?;
+                }
+                Ok(true)
+            })?;
+            let row_count = running.finish(self)?;
+            if is_main {
+                count = row_count;
+            }
         }
+
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
         result.tag = tag.map_or(CommandTag::Select, CommandTag::Fixed);
-        if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
+
+        if let Some(query) = shown_index.and_then(|index| statement.queries.get(index)) {
             let query = Arc::clone(query);
             let space = &self.transaction.cumulative.spill;
-            result.source = RowSource::Query(Box::new(match (streamed, portal.cursor) {
+            let source = match (streamed_query, portal.cursor) {
                 (Some(running), Some(cursor)) => ExecutorRowSource::of_cursor(query, running, cursor.scroll, space),
                 (running, _) => ExecutorRowSource { query, running, rows, scan: None },
-            }));
+            };
+            result.source = RowSource::Query(Box::new(source));
         }
+
+        // Compute the first batch now, while a conflict can still be retried.
         if !portal.is_paged {
             self.fetch_batch(&mut result, None, &portal.formats)?;
         }
@@ -367,11 +406,11 @@ impl Session {
         running.with_executor(self, |executor, host, runtime| executor.start_batches(export, host, runtime))
     }
 
-    /// Adds up to `most` rows of a query to the batches that are ready for the client.
+    /// Adds up to `max_rows` rows of a query to the batches that are ready for the client.
     pub(crate) fn fetch_batch(
         &mut self,
         running: &mut RunningStatement,
-        most: Option<u64>,
+        max_rows: Option<u64>,
         formats: &[Format],
     ) -> SqlResult<()> {
         let RowSource::Query(source) = &mut running.source else { return Ok(()) };
@@ -387,12 +426,15 @@ impl Session {
             running.ready_batches.push_back(RowBatch::from_columns(batch, types, running.shape.settings.clone()));
             return Ok(());
         }
+
         let mut buffer = RowBuffer::default();
         let generation = self.settings.generation;
-        source.read_rows(self, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
+        source.read_rows(self, &mut max_rows.map_or(i64::MAX, |max_rows| max_rows as i64), &mut buffer)?;
+        // A function of the query may have changed an output format, such as TimeZone.
         if self.settings.generation != generation {
             running.shape = self.settings.with_current_formats(&running.shape);
         }
+
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
             running.ready_batches.push_back(self.build_row_batch(&source.query, buffer, &running.shape, formats)?);
@@ -412,6 +454,7 @@ impl Session {
         let is_plain = |column: &ColumnType| {
             !column.is_opaque() && !column.pg_type.is_shown() && column.pg_type != PgType::Numeric
         };
+
         let mut datums = Vec::with_capacity(rows.values.len());
         let cells = rows.values.into_iter().zip(shape.types.iter().enumerate().cycle());
         if shape.types.iter().all(is_plain) {
@@ -420,13 +463,14 @@ impl Session {
             }
             return Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums));
         }
+
         self.with_runtime(
             query.statement().catalog(),
             HostScope { query: Some(query), ..HostScope::default() },
             |_, runtime| {
-                for (value, (at, column)) in cells {
-                    let oid = query.column_types[at];
-                    let is_binary = formats.get(at).or(formats.first()) == Some(&Format::Binary);
+                for (value, (index, column)) in cells {
+                    let oid = query.column_types[index];
+                    let is_binary = formats.get(index).or(formats.first()) == Some(&Format::Binary);
                     datums.push(match value {
                         Value::Null => Datum::Null,
                         value if is_plain(column) => values::datum(value, *column)?,

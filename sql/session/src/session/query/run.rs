@@ -67,8 +67,10 @@ impl Session {
             clock.start_statement();
         }
         self.settings_editor().reload_system_settings();
+
         let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
         self.backend.runs(sql, now_us, self.settings.parsed.log.lock_waits_after);
+
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.has_lasting_effect = false;
@@ -77,6 +79,7 @@ impl Session {
         self.transaction.routines.ddl_commands.clear();
         self.transaction.cumulative.begin_statement();
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
+
         self.deadline =
             self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
@@ -88,11 +91,15 @@ impl Session {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check_not_failed()?;
         }
+
         let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
         portal.started = is_counted.then(|| (self.gateway.config().clock.now(), PathMark::now()));
+
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_rows_statement(portal, last).await;
         }
+
+        // A command of several steps that is its own transaction runs again after a conflict.
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
@@ -104,11 +111,12 @@ impl Session {
                     retries += 1;
                     self.rewind(checkpoint);
                 }
-                (started, _) => {
-                    return started
-                        .map_err(|error| self.snapshot().redacted(error))
-                        .inspect_err(|_| self.abort_after_error(single));
+                (Err(error), _) => {
+                    let error = self.snapshot().redacted(error);
+                    self.abort_after_error(single);
+                    return Err(error);
                 }
+                (Ok(running), _) => return Ok(running),
             }
         }
     }
@@ -133,13 +141,14 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if !matches!(
+            let needs_thread = !matches!(
                 portal.plan.kind,
                 PlanKind::Empty | PlanKind::Control(_) | PlanKind::Execute(_) | PlanKind::Prepare(_)
-            ) && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
-            {
+            ) && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread());
+            if needs_thread {
                 thread::enter().await?;
             }
+
             let sql = &portal.prepared.sql;
             match portal.plan.kind.clone() {
                 PlanKind::Empty => Ok(RunningStatement::with_tag(CommandTag::Empty)),
@@ -158,7 +167,6 @@ impl Session {
                 PlanKind::CreateAs(create) => {
                     self.create_as(&create, &portal.plan.param_types, &portal.params, single).await
                 }
-
                 PlanKind::Copy(copy) => self.start_copy(&copy, single).await,
                 PlanKind::Declare(declare) => {
                     let types = portal.plan.param_types.clone();
@@ -166,8 +174,8 @@ impl Session {
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
-                    let done = self.preparer().prepare_named(&prepare, &portal.prepared)?;
-                    Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
+                    let running = self.preparer().prepare_named(&prepare, &portal.prepared)?;
+                    Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| running)
                 }
                 PlanKind::Fetch(fetch) => {
                     let started = self.run_fetch(&fetch);
@@ -189,6 +197,7 @@ impl Session {
             if let count @ 1.. = prepared.plan.param_types.len() {
                 return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
             }
+
             if matches!(
                 prepared.plan.kind,
                 PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Fetch(_)
@@ -196,6 +205,7 @@ impl Session {
                 let words: Vec<&str> = text.split_whitespace().take(2).collect();
                 return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
             }
+
             let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
             if let PlanKind::Control(statement) = &prepared.plan.kind
                 && matches!(&**statement, ControlStatement::Transaction(_))
@@ -205,6 +215,7 @@ impl Session {
                 let message = format!("{command} is not allowed in an SQL function");
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
+
             self.transaction.has_lasting_effect |= !is_repeatable;
             let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
             Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
@@ -222,10 +233,12 @@ impl Session {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
+
+            // After a speculative read from a follower, the error may be spurious. That retry needs no pause.
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
-            let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+            let is_outcome_unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
             let may_retry = self.transaction.may_retry(&error)
-                || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
+                || (is_outcome_unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
                 Some(checkpoint) if is_stale || (may_retry && retries < MAX_RETRIES) => self.rewind(checkpoint),
                 _ => {
@@ -233,10 +246,12 @@ impl Session {
                     return Err(error);
                 }
             }
+
             retries += 1;
             if is_stale {
                 continue;
             }
+
             self.gateway.count_retry();
             let clock = Arc::clone(&self.gateway.config().clock);
             run_interruptible(self, async {
@@ -262,26 +277,34 @@ impl Session {
             let lease = self.catalog.held();
             run_interruptible(self, lease).await?;
         }
+
         let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
+
         if let Some(as_of_time) = &plan.as_of {
             self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
         }
         if self.settings.parsed.reads_nearest {
             self.transaction().begin_follower_read(&plan, single).await?;
         }
+
         let open = self.open_transaction(false)?;
         if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
-        let mut started = match (!is_retry).then(|| self.admit_speculation(portal, &bound, single)).flatten() {
+
+        let speculation = if is_retry { None } else { self.admit_speculation(portal, &bound, single) };
+        let mut started = match speculation {
             Some(hash) => self.speculate(hash, portal, bound, single).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
         };
+
+        // Unused sequence values are given back even after an error, which then takes precedence.
         if matches!(plan.kind, PlanKind::Query(_)) {
-            let returned = self.transaction().return_unused_values();
-            started = started.and_then(|running| returned.map(|()| running));
+            let give_back = self.transaction().return_unused_values();
+            started = started.and_then(|running| give_back.map(|()| running));
         }
+
         let mut running = match started {
             Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
@@ -289,7 +312,9 @@ impl Session {
             }
             other => other?,
         };
+
         running.is_autocommit = single;
+        // An autocommit statement that has nothing left to read commits before the client sees any result.
         if single && !running.is_reading() && self.transaction.as_open_mut().is_some() {
             self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
@@ -297,6 +322,7 @@ impl Session {
         Ok(running)
     }
 
+    /// Starts a statement whose tables are locked, in the executor or as a key plan.
     pub(super) async fn start_plan(
         &mut self,
         portal: &mut Portal,
@@ -316,6 +342,7 @@ impl Session {
         let catalog = self.snapshot();
         self.preparer().replace_key_plan(portal, &catalog)?;
         portal.plan.check_privileges()?;
+
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {
             return Err(SqlError::internal("a key plan was kept"));
@@ -324,6 +351,7 @@ impl Session {
         self.start_in_executor(statement, portal, bound, single, true)
     }
 
+    /// Starts a key plan (direct key accesses), with a snapshot and row locks only if it needs them.
     async fn start_key_plan(
         &mut self,
         plan: &StatementPlan,
@@ -332,16 +360,19 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction().check_plan_access(plan)?;
-        let newest = single && plan.as_of.is_none() && !self.open_transaction(false)?.reads_nearest;
-        if newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
+        let reads_newest = single && plan.as_of.is_none() && !self.open_transaction(false)?.reads_nearest;
+        if reads_newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
         }
+
         let access = &mut self.transaction();
-        let is_blind = newest && !is_retry && is_blind_write(access, plan)?;
-        let is_one_read = newest && matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.reads_one_by_index());
+        let is_blind = reads_newest && !is_retry && is_blind_write(access, plan)?;
+        let is_one_read =
+            reads_newest && matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.reads_one_by_index());
         if is_blind || is_one_read || access.open(false)?.explicit {
             access.begin_without_snapshot()?;
         }
+
         let locking = match &plan.kind {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
@@ -355,6 +386,7 @@ impl Session {
             }
             _ => None,
         };
+
         let links = if plan.constraint_checks == ConstraintChecks::No {
             None
         } else {
@@ -373,16 +405,18 @@ impl Session {
         {
             self.transaction().take_safe_snapshot().await?;
         }
+
         let mut bound = BoundPlan::default();
         loop {
-            let (catalog, mut entered) = self.preparer().revalidate_and_lock(portal)?;
-            if entered == FenceOutcome::Yes
+            let (catalog, mut outcome) = self.preparer().revalidate_and_lock(portal)?;
+            // Which partitions need locks is known only from the plan.
+            if outcome == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
                 thread::enter().await?;
                 bound = self.bind_plan(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
-                    entered = self.transaction.try_fast_path_lock(
+                    outcome = self.transaction.try_fast_path_lock(
                         &plan.locks,
                         &catalog,
                         portal.plan.as_of.is_some() || self.transaction.is_as_of(),
@@ -390,7 +424,8 @@ impl Session {
                     )?;
                 }
             }
-            let (table, mode) = match entered {
+
+            let (table, mode) = match outcome {
                 FenceOutcome::Yes => {
                     if self.transaction.isolation(&self.settings)?.keeps_snapshot() {
                         self.transaction.snapshot_catalog.get_or_insert(catalog);
@@ -403,6 +438,7 @@ impl Session {
                 }
                 FenceOutcome::Blocked(table, mode) => (table, mode),
             };
+
             if !single {
                 self.transaction().snapshot_before_wait().await?;
             }
@@ -414,6 +450,7 @@ impl Session {
                 self.open_transaction(false)?;
             }
         }
+
         if let Some(named) = &portal.prepared.named {
             let is_generic = bound.plan.as_ref().is_none_or(|plan| plan.is_generic);
             named.plan_counts[usize::from(is_generic)].fetch_add(1, Ordering::Relaxed);
@@ -427,7 +464,12 @@ impl Session {
         let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
             return Ok(());
         };
-        self.transaction().lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
+
+        let outcome = self.transaction().lock_named_tables(&prepared).await;
+        if outcome.is_err() {
+            self.statements.remove(name);
+        }
+        outcome
     }
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
@@ -438,10 +480,12 @@ impl Session {
         if read.lock.is_some() {
             return Ok(None);
         }
+
         let now_us = self.open_transaction(false)?.now_us;
         let shape = self.settings.row_shape(plan);
         let env = scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
+
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
@@ -453,10 +497,13 @@ impl Session {
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
         }
+
         self.transaction.check_schema_current(&self.catalog)?;
         if self.settings.parsed.track_counts {
             self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
         }
+
+        // No KV transaction has begun, so there is nothing to commit.
         self.reset_after_transaction(true);
         self.transaction.tables.end(None);
         Ok(Some(completed_with_rows(shape, rows, CommandTag::Select)))
@@ -478,6 +525,7 @@ impl Session {
                     return Err(SqlError::internal("a portal was read that does not run"));
                 }
             };
+
             if let Some(mut batch) = running.ready_batches.pop_front() {
                 if batch.is_empty() {
                     continue;
@@ -496,9 +544,11 @@ impl Session {
                 running.sent_rows += batch.len() as u64;
                 return Ok(Some(Step::Rows(batch)));
             }
+
             if *left == Some(0) {
                 return Ok(Some(Step::Suspended));
             }
+
             let single = running.is_autocommit;
             if running.is_drained || matches!(running.source, RowSource::Nothing) {
                 return self.finish_portal(portal).await.map(Some);
@@ -522,6 +572,7 @@ impl Session {
             RowSource::Index(index) => run_interruptible(self, index.next()).await?.map(keyrun::RangePage::Computed),
             _ => return Ok(false),
         };
+
         self.transaction.check_schema_current(&self.catalog)?;
         let shape = Arc::clone(&running.shape);
         let batches = &mut running.ready_batches;
@@ -535,11 +586,11 @@ impl Session {
         Ok(true)
     }
 
-    /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
+    /// Fetches more rows from a running portal's source into its ready batches. A query computes at most `max_rows`.
     fn fetch_from_source<'a>(
         &'a mut self,
         portal: &'a mut Portal,
-        most: Option<u64>,
+        max_rows: Option<u64>,
     ) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let PortalState::Running(running) = &mut portal.progress else { return Ok(None) };
@@ -549,16 +600,21 @@ impl Session {
                 thread::enter().await?;
                 self.guard().check(0)?;
             }
+
             match &mut running.source {
                 RowSource::Nothing => {}
                 RowSource::Query(_) | RowSource::Cursor { .. } => {
                     thread::enter().await?;
-                    let fetched = self
-                        .fetch_batch(running, most, &portal.formats)
+                    let fetch_outcome = self
+                        .fetch_batch(running, max_rows, &portal.formats)
                         .and_then(|()| self.advance_cursor(running, &portal.formats));
-                    let pauses = fetched.is_err() || running.is_drained || most.is_some();
+
+                    // A statement that may not go on at once gives back its unused sequence values.
+                    let pauses = fetch_outcome.is_err() || running.is_drained || max_rows.is_some();
                     let access = self.transaction();
-                    fetched.and(if pauses { access.return_unused_values() } else { access.guard().check(0) })?;
+                    let follow_up = if pauses { access.return_unused_values() } else { access.guard().check(0) };
+                    fetch_outcome?;
+                    follow_up?;
                 }
                 RowSource::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
                 RowSource::Range(_) | RowSource::Index(_) => _ = self.fetch_key_rows(running).await?,
@@ -584,13 +640,18 @@ impl Session {
         let single = running.is_autocommit;
         match portal.cursor {
             // A cursor stays open, because a later FETCH may move back.
-            Some(_) => (running.is_drained, running.sent_rows) = (false, 0),
+            Some(_) => {
+                running.is_drained = false;
+                running.sent_rows = 0;
+            }
             None => portal.progress = PortalState::Done(tag.clone().unwrap_or_default()),
         }
+
         // An autocommit SELECT commits here, after its last row. A write has already committed before sending rows.
         if single && matches!(self.transaction.state, TransactionState::Open(_)) {
             self.commit().await?;
         }
+
         if let (Some(started), Some(tag)) = (portal.started, &tag) {
             count_statement(&self.view(), &portal.prepared.sql, tag, started);
         }
@@ -601,20 +662,22 @@ impl Session {
     /// enclosing statement is still writing to, because it would miss that statement's rows.
     pub(crate) async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
         let before = self.snapshot();
-        let earlier = self.outbox.notice_count();
+        let earlier_notices = self.outbox.notice_count();
         let count = self.run_utility(text).await;
-        self.outbox.order_notices(earlier, &self.backend);
+        self.outbox.order_notices(earlier_notices, &self.backend);
         let count = count?;
-        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
+
+        let index_count = |catalog: &CatalogSnapshot, storage_id: u32| {
             let table = catalog.tables().find(|table| table.storage_id == storage_id);
             table.map(|table| table.indexes.len() + table.expression_indexes.len())
         };
         let fills = self.transaction.fills.tables();
-        if fills.iter().all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id)) {
-            Ok(count)
-        } else {
-            Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
+        if fills.iter().any(|(id, _)| index_count(&before, *id) != index_count(&self.snapshot(), *id)) {
+            return Err(SqlError::unsupported(
+                "rebuilding a new table within a statement that writes or references it",
+            ));
         }
+        Ok(count)
     }
 }
 
@@ -663,10 +726,12 @@ fn run_key_plan<'a>(
             sequences: &access.backend.sequences,
             plant: access.gateway.plant(),
         };
+
         let shape = access.settings.row_shape(statement);
         let running = match &statement.kind {
             PlanKind::Key(key_plan) if key_plan.writes() => {
                 let rows = access.guard().run(std::pin::pin!(keyrun::write(key_plan, &work))).await;
+                // Record this before any error is returned, because the caller then retries.
                 access.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                 let rows = rows?;
                 let tag = CommandTag::Fixed(key_tag(key_plan, rows.count));
@@ -679,6 +744,7 @@ fn run_key_plan<'a>(
             },
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };
+
         drop(work);
         access.commit_filling(filling).await?;
         Ok(running)

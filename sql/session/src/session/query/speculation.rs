@@ -23,6 +23,7 @@ impl Session {
         if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
             return None;
         }
+
         let catalog = self.snapshot();
         let client = self.gateway.client();
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
@@ -50,6 +51,8 @@ impl Session {
             let Some(speculation) = txn.speculate(hash) else {
                 return self.start_plan(portal, bound, single, false).await;
             };
+
+            // Note all that a failed speculation must restore.
             let checkpoint = self.checkpoint();
             let deferred = self.open_transaction(false)?.deferred.lock().place();
             let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
@@ -57,8 +60,10 @@ impl Session {
             let depth = self.transaction.savepoint_count();
             counters.begin_subtransaction(depth + 1);
             let draws = self.backend.sequences.speculate();
+
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
-            let deadline = self.deadline.replace(self.deadline.map_or(run_deadline, |at| at.min(run_deadline)));
+            let deadline =
+                self.deadline.replace(self.deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
             let result: SqlResult<_> = async {
                 // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
                 let mut running = self.start_plan(portal, bound.clone(), single, true).await?;
@@ -70,6 +75,7 @@ impl Session {
             }
             .await;
             self.deadline = deadline;
+
             // Any error may come from a stale row. The ordinary run meets a real one again.
             if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
                 let validation = join(speculation.validate(is_whole_txn), draws.validate());
@@ -79,6 +85,8 @@ impl Session {
                     return Ok(running);
                 }
             }
+
+            // The speculation has failed. Remove its traces before the ordinary run.
             speculation.undo().await?;
             draws.undo();
             counters.discard_subtransaction();
@@ -87,8 +95,13 @@ impl Session {
             let open = self.open_transaction(false)?;
             open.deferred.lock().roll_back_to(&deferred);
             // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
-            open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
-            ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
+            if is_whole_txn && let Some(old_txn) = open.txn.take() {
+                old_txn.rollback();
+            }
+            if let Some(recorder) = ChangeRecorder::of(&txn) {
+                recorder.roll_back_to(noted_catalog.clone());
+            }
+
             self.backend.cancel.check()?;
             self.start_plan(portal, bound, single, false).await
         })

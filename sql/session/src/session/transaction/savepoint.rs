@@ -48,7 +48,7 @@ impl Transaction {
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
         txn.set_writer_id(id);
-        for (_, filling) in self.fills.tables().iter() {
+        for (_, filling) in self.fills.tables() {
             filling.set_writer_id(id);
         }
     }
@@ -225,7 +225,7 @@ impl Session {
 }
 
 impl TransactionAccess<'_> {
-    /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the storage created since.
+    /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the newer storage.
     async fn restore_schema(
         &mut self,
         position: usize,

@@ -64,7 +64,7 @@ fn lock_targets(
     let securable = match catalog.relation(name) {
         Ok(table) => {
             catalog.check_columns(table, &[], sufficient_privileges)?;
-            return Ok(family(table.id).filter(|(id, _)| !only || *id == table.id).collect());
+            return Ok(with_descendants(table.id).filter(|(id, _)| !only || *id == table.id).collect());
         }
         Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
     };
@@ -82,7 +82,7 @@ fn lock_targets(
         let Some(relation) = catalog.securable(oid) else { continue };
         match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
             (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
-            (_, Some(table)) if relation.class == Class::Table => targets.extend(family(table.id)),
+            (_, Some(table)) if relation.class == Class::Table => targets.extend(with_descendants(table.id)),
             _ => continue,
         }
         if catalog.held(catalog.reader(checked_as), &relation).privileges & sufficient_privileges == 0 {

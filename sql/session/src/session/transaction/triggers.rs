@@ -33,13 +33,13 @@ impl Session {
             let tables = truncate::tables(&catalog, statement).map(|(tables, _)| tables).unwrap_or_default();
             Vec::from_iter(tables.iter().map(|table| table.id).filter(|id| catalog.has_triggers(*id)))
         };
-        if with_triggers(self).is_empty() {
+        if tables_with_triggers(self).is_empty() {
             return self.run_schema_change(change, single).await;
         }
 
         self.transaction().begin_schema_change(change).await?;
         // Look the tables up again, because the catalog may have changed during the wait for their locks.
-        let tables = with_triggers(self);
+        let tables = tables_with_triggers(self);
         self.fire_truncate(&tables, Timing::BeforeStatement)?;
         // The change must not commit by itself, since an AFTER trigger can still fail.
         let running = self.run_schema_change(change, false).await?;
