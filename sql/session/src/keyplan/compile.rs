@@ -287,7 +287,10 @@ fn scan_order(
 /// anything else, including an alias from the select list.
 pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
     let is_alias = |name| {
-        let defines_alias = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
+        let defines_alias = |item: &SelectItem| match item {
+            SelectItem::ExprWithAlias { alias, .. } => folded(alias) == folded(name),
+            _ => false,
+        };
         select.projection.iter().any(defines_alias)
     };
     let is_column =

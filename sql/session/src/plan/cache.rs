@@ -316,37 +316,53 @@ impl StatementPlanner {
                 }
             }
             _ => {
-                // A literal stays a constant only while its text has been the same in every run.
-                let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
-                let constants: Vec<_> = texts
-                    .zip(&cached.constants)
-                    .map(|(text, constant)| constant.clone().filter(|constant| constant == text))
-                    .collect();
-                let varying: Vec<_> = literals
-                    .iter()
-                    .zip(&constants)
-                    .filter(|(_, constant)| constant.is_none())
-                    .map(|(literal, _)| *literal)
-                    .collect();
-
-                let is_up_to_date = valid_plan.is_some() && constants == cached.constants;
-                if varying.is_empty() || cached.failures == MAX_ATTEMPTS || is_up_to_date {
-                    return;
-                }
-
-                match Self::parameterize(sql, &varying, plan, analysis, scope) {
-                    Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
-                    None => CacheEntry {
-                        plan: valid_plan,
-                        constants: cached.constants.clone(),
-                        failures: cached.failures + 1,
-                        ..CacheEntry::default()
-                    },
-                }
+                let entry = Self::query_shape_entry(sql, literals, cached, valid_plan, plan, analysis, scope);
+                let Some(entry) = entry else { return };
+                entry
             }
         };
-
         self.cache.put(key, entry);
+    }
+
+    /// Returns the next cache entry for the shape of a statement that the executor runs; `None` if `cached` is to
+    /// stay. `valid_plan` is the plan of `cached`, if that is still valid.
+    fn query_shape_entry(
+        sql: &str,
+        literals: &[Literal],
+        cached: &CacheEntry,
+        valid_plan: Option<Arc<StatementPlan>>,
+        plan: &StatementPlan,
+        analysis: &Analysis,
+        scope: CacheScope<'_>,
+    ) -> Option<CacheEntry> {
+        // A literal stays a constant only while its text has been the same in every run.
+        let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
+        let constants: Vec<_> = texts
+            .zip(&cached.constants)
+            .map(|(text, constant)| constant.clone().filter(|constant| constant == text))
+            .collect();
+        let varying: Vec<_> = literals
+            .iter()
+            .zip(&constants)
+            .filter(|(_, constant)| constant.is_none())
+            .map(|(literal, _)| *literal)
+            .collect();
+
+        let is_up_to_date = valid_plan.is_some() && constants == cached.constants;
+        if varying.is_empty() || cached.failures == MAX_ATTEMPTS || is_up_to_date {
+            return None;
+        }
+
+        let entry = match Self::parameterize(sql, &varying, plan, analysis, scope) {
+            Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
+            None => CacheEntry {
+                plan: valid_plan,
+                constants: cached.constants.clone(),
+                failures: cached.failures + 1,
+                ..CacheEntry::default()
+            },
+        };
+        Some(entry)
     }
 
     /// Plans the statement with parameters in place of the `varying` literals. Returns `None` if that would change its

@@ -55,14 +55,13 @@ pub(crate) struct CumulativeStatistics {
 
 impl CumulativeStatistics {
     pub fn new(counters: SessionCounters, spill: SpillSpace) -> Self {
-        let (calls, snapshot, values, consistency) = Default::default();
         CumulativeStatistics {
             counters: Arc::new(counters),
             spill,
-            running_calls: calls,
-            snapshot,
-            values,
-            consistency,
+            running_calls: Vec::new(),
+            snapshot: None,
+            values: BTreeMap::new(),
+            consistency: String::new(),
         }
     }
 
@@ -99,14 +98,15 @@ impl CumulativeStatistics {
 
     /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
     pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
-        let (Some((started, within)), Some(oid)) = (self.running_calls.pop(), function) else { return };
+        let (Some((started, nested_time)), Some(oid)) = (self.running_calls.pop(), function) else { return };
         let time = gateway.config().clock.now().since(started);
-        if let Some((_, of_caller)) = self.running_calls.last_mut() {
-            *of_caller += time;
+        if let Some((_, callers_nested_time)) = self.running_calls.last_mut() {
+            *callers_nested_time += time;
         }
+
         self.counters.add(Counter::Calls, oid, 1);
         self.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
-        self.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
+        self.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(nested_time).as_micros() as u64);
     }
 }
 
@@ -209,11 +209,13 @@ impl StatisticsFunctions<'_> {
         if let Some(snapshot) = &self.consistent_statistics().snapshot {
             return Ok(Arc::clone(snapshot));
         }
+
         let client = self.gateway.client().clone();
         let mut sessions = BTreeMap::new();
         for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
             *sessions.entry(oids::database(session.database_id)).or_default() += 1;
         }
+
         let totals = Totals::fetch(&client).await?;
         let summaries = statistics::summaries(&client).await?;
         let snapshot =
@@ -226,42 +228,47 @@ impl StatisticsFunctions<'_> {
         object_exists(&self.catalog, oid) || object_exists(&self.leased_catalog.of(self.database), oid)
     }
 
-    /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
-    pub(crate) async fn eval_stat_get(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    /// Evaluates the function `pg_stat_get_<statistic>`. Returns NULL for a statistic that is not tracked.
+    pub(crate) async fn eval_stat_get(&mut self, statistic: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let oid = match arguments {
-            _ if what == "subscription_stats" => {
+            _ if statistic == "subscription_stats" => {
                 let error = SqlError::unsupported("the function pg_stat_get_subscription_stats");
                 return Err(error.with_hint("Read the view pg_stat_subscription_stats."));
             }
-            _ if what.starts_with("backend_") => {
-                let error = SqlError::unsupported(format!("the function pg_stat_get_{what}"));
+            _ if statistic.starts_with("backend_") => {
+                let error = SqlError::unsupported(format!("the function pg_stat_get_{statistic}"));
                 return Err(error.with_hint("Read the view pg_stat_activity."));
             }
             [Datum::Oid(oid)] => *oid,
-            [] if what == "snapshot_timestamp" => {
+            [] if statistic == "snapshot_timestamp" => {
                 let statistics = self.consistent_statistics();
                 let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.consistency == "snapshot");
                 return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_us.cast_signed())));
             }
             _ => return Ok(Datum::Null),
         };
+
         // The entries that index scans read are not counted.
-        if what.ends_with("tuples_returned")
+        if statistic.ends_with("tuples_returned")
             && self.catalog.table_with(oid).is_none_or(|table| oids::of(table.id) != oid)
             && self.has_statistics(oid)
         {
             return Ok(Datum::Null);
         }
-        if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
+
+        // The `xact_` functions show this session's own counts, and need no snapshot.
+        if let Some(counter) = statistic.strip_prefix("xact_").and_then(counter_named) {
             let count = self.cumulative.counters.get(counter, oid);
             return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
         }
-        let key = (oid, what.to_owned());
+
+        let key = (oid, statistic.to_owned());
         if let Some(cached) = self.consistent_statistics().values.get(&key) {
             return Ok(cached.clone());
         }
+
         let snapshot = self.statistics_snapshot().await?;
-        let value = self.read_statistic(&snapshot, what, oid);
+        let value = self.read_statistic(&snapshot, statistic, oid);
         let statistics = self.consistent_statistics();
         if statistics.consistency == "cache" && statistics.values.len() < MAX_CACHED_VALUES {
             statistics.values.insert(key, value.clone());
@@ -269,24 +276,23 @@ impl StatisticsFunctions<'_> {
         Ok(value)
     }
 
-    fn read_statistic(&self, snapshot: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
-        if let Some(counter) = counter_named(what) {
+    fn read_statistic(&self, snapshot: &StatisticsSnapshot, statistic: &str, oid: u32) -> Datum {
+        if let Some(counter) = counter_named(statistic) {
             let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
             let count = snapshot.totals.get(counter, oid).or_else(is_counting);
             return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
+
         let catalog = &self.catalog;
         let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
         let summary = table.and_then(|table| snapshot.summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
         let analysed = |automatic: bool| {
-            time(
-                summary
-                    .filter(|summary| summary.automatic == automatic && summary.analysed_us > 0)
-                    .map(|summary| summary.analysed_us),
-            )
+            let summary = summary.filter(|summary| summary.automatic == automatic && summary.analysed_us > 0);
+            time(summary.map(|summary| summary.analysed_us))
         };
-        match what {
+
+        match statistic {
             "live_tuples" => {
                 let counted = table.and_then(|table| snapshot.totals.get(Counter::LiveRows, table.contents_id()));
                 counter_datum(Counter::LiveRows, summary.map(|summary| summary.latest_size().0).or(counted))
@@ -306,13 +312,16 @@ impl StatisticsFunctions<'_> {
         if !self.catalog.is_superuser() {
             return Err(denied("permission denied for function pg_stat_have_stats"));
         }
+
         let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
-        let is_here = database == oids::database(self.database);
+        let is_this_database = database == oids::database(self.database);
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
             "database" => object == 0 && self.has_statistics(database),
-            "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
-            "function" => is_here && !self.eval_stat_get("function_calls", &[Datum::Oid(object)]).await?.is_null(),
+            "relation" => is_this_database && pg::oids::table_of(object).is_some() && self.has_statistics(object),
+            "function" => {
+                is_this_database && !self.eval_stat_get("function_calls", &[Datum::Oid(object)]).await?.is_null()
+            }
             "replslot" => false,
             "subscription" => self
                 .leased_catalog
@@ -334,6 +343,7 @@ impl StatisticsFunctions<'_> {
         if !self.catalog.is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
         }
+
         let of_database = CountersRequest { database_id: self.database, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
@@ -347,8 +357,10 @@ impl StatisticsFunctions<'_> {
             }
             _ => Body::Counters(CountersRequest { reset: true, ..of_database }),
         };
+
         let client = self.gateway.client().clone();
-        Ok(client.ask_gateways(request).await.map(drop)?)
+        client.ask_gateways(request).await?;
+        Ok(())
     }
 }
 
@@ -368,8 +380,8 @@ impl TransactionAccess<'_> {
 /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
 pub(crate) fn count_statement(view: &SessionView<'_>, sql: &str, tag: &str, (started, mark): (kv::Instant, PathMark)) {
     let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-    let by = (view.snapshot().user(), oids::database(view.backend.database.id));
+    let role_and_database = (view.snapshot().user(), oids::database(view.backend.database.id));
     let search_path = view.settings.show(SEARCH_PATH).unwrap_or_default();
     let time = view.gateway.config().clock.now().since(started);
-    view.gateway.statements().record(by, (sql, search_path), rows, time, mark.round_trips());
+    view.gateway.statements().record(role_and_database, (sql, search_path), rows, time, mark.round_trips());
 }

@@ -34,13 +34,13 @@ fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
         return Ok(table);
     }
+
     let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
-    Err(match index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name)) {
-        Some(name) => {
-            SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view"))
-        }
-        None => SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")),
-    })
+    let name = index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name));
+    let Some(name) = name else {
+        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")));
+    };
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view")))
 }
 
 /// Fails with 42501 unless the user may read every row and column, because the check's report shows row values.
@@ -67,14 +67,17 @@ impl Session {
         if self.transaction.is_as_of() {
             return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
         }
+
         loop {
             let catalog = self.snapshot();
             let table = table_of(&catalog, oid)?;
             authorize(&catalog, table)?;
+
             let tables = tables_read(&catalog, table.id);
             let mut access = self.transaction();
             access.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
             let (reader, _) = access.newest_reader(&tables).await?;
+
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.
             let newest = self.snapshot();
@@ -84,7 +87,8 @@ impl Session {
                 let evaluator = SessionEvaluator::for_indexes(self, table);
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
-                return self.transaction.check_schema_current(&self.catalog).map(|()| faults);
+                self.transaction.check_schema_current(&self.catalog)?;
+                return Ok(faults);
             }
         }
     }
@@ -98,14 +102,18 @@ impl Session {
             "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),
             _ => vec![table_of(&catalog, oids::relation(&catalog, name)?)?],
         };
+
         for table in tables {
             self.begin_statement(FUNCTION)?;
             self.open_transaction(false)?;
             let faults = self.check_table(oids::of(table.id)).await;
             self.rollback();
+
+            // A table that was dropped meanwhile is no fault.
             if faults.is_err() && self.snapshot().by_id(table.id).is_none() {
                 continue;
             }
+
             response.tables += 1;
             for Fault { kind, object, detail } in faults?.into_iter().take(MAX_FAULTS - response.faults.len()) {
                 let database = self.backend.database.name.clone();
@@ -130,6 +138,7 @@ impl SqlNode {
                 ("", _) => vec![DEFAULT_DATABASE.to_owned()],
                 (name, _) => vec![name.to_owned()],
             };
+
             let mut response = CheckTablesResponse::default();
             for database in databases {
                 self.superuser_session(&database)?.check_database(&request.table, &mut response).boxed().await?;

@@ -44,17 +44,21 @@ pub struct Descriptors(Vec<Option<LargeObjectDescriptor>>);
 impl Descriptors {
     /// Closes the descriptors that were opened after the savepoint at this position.
     pub(crate) fn roll_back_to(&mut self, savepoint: usize) {
-        self.0.iter_mut().for_each(|slot| _ = slot.take_if(|open| open.savepoints > savepoint));
+        for slot in &mut self.0 {
+            slot.take_if(|open| open.savepoints > savepoint);
+        }
     }
 
     /// Hands the descriptors that were opened after the savepoint at this position over to the enclosing level.
     pub(crate) fn release(&mut self, savepoint: usize) {
-        self.0.iter_mut().flatten().for_each(|open| open.savepoints = open.savepoints.min(savepoint));
+        for open in self.0.iter_mut().flatten() {
+            open.savepoints = open.savepoints.min(savepoint);
+        }
     }
 
     fn get(&mut self, number: i64) -> SqlResult<&mut LargeObjectDescriptor> {
-        let found = usize::try_from(number).ok().and_then(|at| self.0.get_mut(at)?.as_mut());
-        found.ok_or_else(|| {
+        let descriptor = usize::try_from(number).ok().and_then(|at| self.0.get_mut(at)?.as_mut());
+        descriptor.ok_or_else(|| {
             SqlError::new(SqlState::UNDEFINED_OBJECT, format!("invalid large-object descriptor: {number}"))
         })
     }
@@ -66,6 +70,7 @@ impl Descriptors {
             let message = format!("a transaction can have at most {MAX_DESCRIPTORS} open large objects");
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
+
         self.0.resize_with(self.0.len().max(at + 1), || None);
         self.0[at] = Some(descriptor);
         Ok(at as i32)
@@ -116,8 +121,10 @@ pub(crate) async fn large_object_function(
         other => other.and_then(Datum::as_i64).unwrap_or(0),
     };
     let data = if let Some(Datum::Bytea(data)) = arguments.last() { &data[..] } else { &[][..] };
-    let first = number(0);
+    // The first argument is a descriptor for some functions, and an oid for the others.
+    let descriptor = number(0);
     let oid = number(0) as u32;
+
     match name {
         "obj_description" => {
             Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
@@ -128,47 +135,45 @@ pub(crate) async fn large_object_function(
         "lo_from_bytea" => create_large_object(access, "lo_from_bytea()", oid, data).await,
         "lo_unlink" => {
             access.admit_write("lo_unlink()", false)?;
-            unlink_large_object(access, oid).await.map(|()| Datum::Int4(1))
+            unlink_large_object(access, oid).await?;
+            Ok(Datum::Int4(1))
         }
         "lo_get" => {
             let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
             let length =
                 u64::try_from(length).map_err(|_| invalid_argument("requested length cannot be negative".into()))?;
+
             let objects = current_large_objects(access).await?;
             let metadata = permitted_metadata(access, &objects, oid, acl::SELECT).await?;
-            let data = read_large_object(
-                &access.guard(),
-                &objects,
-                oid,
-                &metadata,
-                check_position(number(1), "seek")?,
-                length,
-            )
-            .await?;
+            let offset = check_position(number(1), "seek")?;
+            let data = read_large_object(&access.guard(), &objects, oid, &metadata, offset, length).await?;
             Ok(Datum::Bytea(data.into()))
         }
         "lo_put" => {
             access.admit_write("lo_put()", false)?;
             let objects = lock_large_object(access, oid).await?;
             let metadata = permitted_metadata(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
-            write(&objects, oid, metadata, check_position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
+            let offset = check_position(number(1), "seek")?;
+            write(&objects, oid, metadata, offset, data).await?;
+            Ok(Datum::text(""))
         }
         "lo_open" => open_large_object(access, oid, number(1)).await,
         "lo_close" => {
             let descriptors = &mut access.open(false)?.large_objects;
-            descriptors.get(first)?;
-            descriptors.0[first as usize] = None;
+            descriptors.get(descriptor)?;
+            descriptors.0[descriptor as usize] = None;
             Ok(Datum::Int4(0))
         }
-        "lo_tell" | "lo_tell64" => position_result(name, first, access.open(false)?.large_objects.get(first)?.position),
-        "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, first, number(1), number(2)).await,
-        "lowrite" => write_descriptor(access, first, data).await,
+        "lo_tell" | "lo_tell64" => {
+            position_result(name, descriptor, access.open(false)?.large_objects.get(descriptor)?.position)
+        }
+        "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, descriptor, number(1), number(2)).await,
+        "lowrite" => write_descriptor(access, descriptor, data).await,
         "lo_truncate" | "lo_truncate64" => {
-            let (objects, open, metadata) = lock_writable_descriptor(access, "lo_truncate()", first).await?;
-            objects
-                .truncate(open.oid, metadata, check_position(number(1), "truncation")?)
-                .await
-                .map(|()| Datum::Int4(0))
+            let (objects, open, metadata) = lock_writable_descriptor(access, "lo_truncate()", descriptor).await?;
+            let length = check_position(number(1), "truncation")?;
+            objects.truncate(open.oid, metadata, length).await?;
+            Ok(Datum::Int4(0))
         }
         _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
             .with_hint("Use psql's \\lo_import and \\lo_export.")),
@@ -178,11 +183,14 @@ pub(crate) async fn large_object_function(
 /// Implements `has_largeobject_privilege`, which is NULL for a missing object.
 async fn has_privilege(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let catalog = access.snapshot();
-    let (role, oid, asked) = system::access::privilege_inquiry::large_object_inquiry(&catalog, arguments)?;
+    let (role, oid, requested) = system::access::privilege_inquiry::large_object_inquiry(&catalog, arguments)?;
     let Some(metadata) = current_large_objects(access).await?.metadata(oid).await? else { return Ok(Datum::Null) };
-    let held = metadata.effective_acl().held(&catalog.roles_of(role, true), metadata.owner);
+
+    let granted = metadata.effective_acl().held(&catalog.roles_of(role, true), metadata.owner);
     let is_unchecked = catalog.roles().is_superuser(role) || access.settings.is_on("lo_compat_privileges");
-    Ok(Datum::Bool(is_unchecked || held.privileges & asked.privileges != 0 || held.options & asked.options != 0))
+    Ok(Datum::Bool(
+        is_unchecked || granted.privileges & requested.privileges != 0 || granted.options & requested.options != 0,
+    ))
 }
 
 /// Returns the large objects of the session's database at the current statement's snapshot.
@@ -195,13 +203,15 @@ pub(crate) async fn current_large_objects(access: &mut TransactionAccess<'_>) ->
 async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<LargeObjects> {
     let keys = [large_object::metadata_key(access.backend.database.id, oid)];
     let lock = access.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
-    let begun = access.locking_txn().await?;
+    let locking_txn = access.locking_txn().await?;
     let guard = access.guard();
-    let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
+    let locked_rows = guard.run(async { Ok(locking_txn.lock_rows(&keys, &lock).await?) }).await?;
+
+    // Under READ COMMITTED this takes a fresh snapshot, which sees the commits of the lock's former holders.
     let txn = access.txn().await?;
     if access.open(false)?.isolation.keeps_snapshot() {
         let snapshot = txn.read_ts().await?;
-        if locked.iter().any(|row| row.commit_ts > snapshot) {
+        if locked_rows.iter().any(|row| row.commit_ts > snapshot) {
             return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
         }
     }
@@ -217,7 +227,10 @@ async fn permitted_metadata(
 ) -> SqlResult<Metadata> {
     let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     let is_allowed = access.settings.is_on("lo_compat_privileges") || metadata.allows(&access.snapshot(), privileges);
-    is_allowed.then_some(metadata).ok_or_else(|| denied(format!("permission denied for large object {oid}")))
+    if !is_allowed {
+        return Err(denied(format!("permission denied for large object {oid}")));
+    }
+    Ok(metadata)
 }
 
 /// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
@@ -225,11 +238,10 @@ async fn lock_as_owner(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResul
     let objects = lock_large_object(access, oid).await?;
     let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     let catalog = access.snapshot();
-    if catalog.acts_as(catalog.user(), metadata.owner) {
-        Ok((objects, metadata))
-    } else {
-        Err(denied(format!("must be owner of large object {oid}")))
+    if !catalog.acts_as(catalog.user(), metadata.owner) {
+        return Err(denied(format!("must be owner of large object {oid}")));
     }
+    Ok((objects, metadata))
 }
 
 /// Creates an object with this data under the oid `requested_oid`, or under an unused one if that is 0.
@@ -240,10 +252,12 @@ async fn create_large_object(
     data: &[u8],
 ) -> SqlResult<Datum> {
     access.admit_write(command, false)?;
+
     let gateway = access.gateway;
     let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
     let mut oid = requested_oid;
-    for attempt in 0..if requested_oid == 0 { OID_ATTEMPTS } else { 1 } {
+    let attempts = if requested_oid == 0 { OID_ATTEMPTS } else { 1 };
+    for attempt in 0..attempts {
         if requested_oid == 0 {
             oid = (FIRST_OID + (id + (1 << attempt)) % OID_COUNT) as u32;
             // Locking an existing object would make its writers wait for this transaction.
@@ -251,15 +265,18 @@ async fn create_large_object(
                 continue;
             }
         }
+
         let objects = lock_large_object(access, oid).await?;
         if objects.metadata(oid).await?.is_none() {
             let catalog = access.snapshot();
             let owner = access.snapshot().user();
             let metadata =
                 Metadata { owner, acl: grant::first_acl(&catalog, Class::LargeObject, None, owner), length: 0 };
-            return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
+            write(&objects, oid, metadata, 0, data).await?;
+            return Ok(Datum::Oid(oid));
         }
     }
+
     const INDEX: &str = "pg_largeobject_metadata_oid_index";
     Err(SqlError::new(
         SqlState::UNIQUE_VIOLATION,
@@ -275,9 +292,13 @@ async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> Sq
     } else {
         lock_as_owner(access, oid).await?.0
     };
+
     objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     objects.delete(oid).await?;
-    access.open(false)?.large_objects.0.iter_mut().for_each(|slot| _ = slot.take_if(|open| open.oid == oid));
+
+    for slot in &mut access.open(false)?.large_objects.0 {
+        slot.take_if(|open| open.oid == oid);
+    }
     Ok(())
 }
 
@@ -288,8 +309,11 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     } else if flags & INV_READ == 0 {
         return Err(invalid_argument(format!("invalid flags for opening a large object: {flags}")));
     }
+
     let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
-    permitted_metadata(access, &objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
+    let privileges = if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT };
+    permitted_metadata(access, &objects, oid, privileges).await?;
+
     let open = access.open(false)?;
     let snapshot = (!writes).then_some(objects);
     let savepoints = open.savepoints.len();
@@ -307,9 +331,10 @@ async fn read_or_seek(
     let open = access.open(false)?.large_objects.get(number)?.clone();
     let objects = if let Some(snapshot) = open.snapshot { snapshot } else { current_large_objects(access).await? };
     let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
-    let (next, result) = if name == "loread" {
-        let most = u64::try_from(amount).unwrap_or(0);
-        let data = read_large_object(&access.guard(), &objects, open.oid, &metadata, open.position, most).await?;
+
+    let (new_position, result) = if name == "loread" {
+        let max_bytes = u64::try_from(amount).unwrap_or(0);
+        let data = read_large_object(&access.guard(), &objects, open.oid, &metadata, open.position, max_bytes).await?;
         (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
     } else {
         let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
@@ -317,7 +342,8 @@ async fn read_or_seek(
         let target = check_position(origin.cast_signed().wrapping_add(amount), "seek")?;
         (target, position_result(name, number, target))
     };
-    access.open(false)?.large_objects.get(number)?.position = next;
+
+    access.open(false)?.large_objects.get(number)?.position = new_position;
     result
 }
 
@@ -333,6 +359,7 @@ async fn lock_writable_descriptor(
         let message = format!("large object descriptor {number} was not opened for writing");
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
+
     let objects = lock_large_object(access, open.oid).await?;
     let metadata = objects.metadata(open.oid).await?.ok_or_else(|| missing(open.oid))?;
     Ok((objects, open, metadata))
@@ -380,7 +407,8 @@ pub(crate) async fn change_large_object_access(
             let (objects, mut metadata) = lock_as_owner(access, oid).await?;
             catalog.check_can_set_role(to)?;
             metadata.transfer(to);
-            objects.put(oid, &metadata).await.map(|()| Some(Class::LargeObject.alter_tag()))
+            objects.put(oid, &metadata).await?;
+            Ok(Some(Class::LargeObject.alter_tag()))
         }
         _ => Ok(None),
     }
@@ -397,19 +425,23 @@ pub(crate) async fn disown_large_objects(
     for (oid, _) in current_large_objects(access).await?.list(|metadata| metadata.mentions(role)).await? {
         let objects = lock_large_object(access, oid).await?;
         let Some(mut metadata) = objects.metadata(oid).await? else { continue };
-        match (metadata.owner == role, heir) {
-            (true, None) => {
+        let is_owner = metadata.owner == role;
+
+        match heir {
+            Some(heir) if is_owner => metadata.transfer(heir),
+            Some(_) => continue,
+            None if is_owner => {
                 objects.delete(oid).await?;
                 continue;
             }
-            (true, Some(heir)) => metadata.transfer(heir),
-            (false, Some(_)) => continue,
-            (false, None) => {
+            None => {
                 let grantors = Grantors { owner: metadata.owner, inherited: &|role| catalog.roles_of(role, true) };
                 let mut acl = metadata.effective_acl();
-                let mut items =
-                    acl.items.clone().into_iter().filter(|item| item.grantee == role || item.grantor == role);
-                items.try_for_each(|item| acl.revoke(item, true, &grantors))?;
+                for item in acl.items.clone() {
+                    if item.grantee == role || item.grantor == role {
+                        acl.revoke(item, true, &grantors)?;
+                    }
+                }
                 metadata.acl = Some(acl);
             }
         }
@@ -426,25 +458,29 @@ pub(crate) async fn check_roles_without_large_objects(
 ) -> SqlResult<()> {
     /// The maximum number of objects that the error lists.
     const MAX_LISTED: usize = 100;
+
     let catalog = access.snapshot();
     let txn = access.locking_txn().await?.at_fresh_snapshot();
     let databases = Vec::from_iter(catalog.databases());
     for name in names {
-        let (Some(role), mut lines) = (catalog.roles().named(name).map(|role| role.oid), Vec::new()) else {
-            continue;
-        };
+        let Some(role) = catalog.roles().named(name).map(|role| role.oid) else { continue };
+
+        let mut lines = Vec::new();
         for database in &databases {
-            let found = LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
+            let objects = LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
             let line = |(oid, metadata): &(u32, Metadata)| {
                 format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
             };
-            match found.len() {
+            match objects.len() {
                 0 => {}
-                _ if database.id == access.backend.database.id => lines.extend(found.iter().take(MAX_LISTED).map(line)),
+                _ if database.id == access.backend.database.id => {
+                    lines.extend(objects.iter().take(MAX_LISTED).map(line))
+                }
                 1 => lines.push(format!("1 object in database {}", database.name)),
                 count => lines.push(format!("{count} objects in database {}", database.name)),
             }
         }
+
         if !lines.is_empty() {
             let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
             return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(lines.join("\n")));
@@ -461,16 +497,16 @@ async fn write(objects: &LargeObjects, oid: u32, metadata: Metadata, offset: u64
     objects.write(oid, metadata, offset, data).await
 }
 
-/// Reads at most `most` bytes from `offset`.
+/// Reads at most `max_bytes` bytes from `offset`.
 async fn read_large_object(
     guard: &StatementGuard,
     objects: &LargeObjects,
     oid: u32,
     metadata: &Metadata,
     offset: u64,
-    most: u64,
+    max_bytes: u64,
 ) -> SqlResult<Vec<u8>> {
-    let length = metadata.length.saturating_sub(offset).min(most);
+    let length = metadata.length.saturating_sub(offset).min(max_bytes);
     if length > MAX_READ_BYTES {
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "large object read request is too large"));
     }

@@ -67,6 +67,7 @@ impl Session {
         if !executor::plan_cache::is_repeatable_function(name) && !is_transactional_message {
             self.transaction.note_lasting_effect();
         }
+
         match name {
             "pg_notify" => {
                 let argument = |at: usize| text_argument(arguments, at).unwrap_or_default();
@@ -91,8 +92,8 @@ impl Session {
 /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
 async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
     match name {
-        _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
-            Box::pin(origins::origin_function(access, what, arguments)).await
+        _ if let Some(operation) = name.strip_prefix("pg_replication_origin_") => {
+            Box::pin(origins::origin_function(access, operation, arguments)).await
         }
         "current_query" => Ok(Datum::text(access.backend.current_query())),
         "system_user" => Ok(access.backend.system_user().map_or(Datum::Null, Datum::text)),
@@ -102,11 +103,10 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
         // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
         "pg_reload_conf" => {
-            if access.snapshot().is_superuser() {
-                Ok(Datum::Bool(true))
-            } else {
-                Err(catalog::access::denied("permission denied for function pg_reload_conf"))
+            if !access.snapshot().is_superuser() {
+                return Err(catalog::access::denied("permission denied for function pg_reload_conf"));
             }
+            Ok(Datum::Bool(true))
         }
         pg::LISTENING_CHANNEL => {
             let place = arguments[0].as_i64().unwrap_or(0) as usize;
@@ -132,8 +132,8 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
             access.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
         }
-        _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
-            access.statistics_functions().eval_stat_get(what, arguments).await
+        _ if let Some(statistic) = name.strip_prefix("pg_stat_get_") => {
+            access.statistics_functions().eval_stat_get(statistic, arguments).await
         }
         "pg_stat_have_stats" => Box::pin(access.statistics_functions().pg_stat_have_stats(arguments)).await,
         "pg_stat_clear_snapshot" => {
@@ -155,9 +155,9 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         }
         "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
         _ => match AdvisoryCall::from_name(name) {
-            Some(locking) => {
+            Some(call) => {
                 access.backend.advisory.set_timeout(access.settings.parsed.lock_timeout);
-                locking.run(access.backend, arguments).await
+                call.run(access.backend, arguments).await
             }
             None => Err(SqlError::unsupported(format!("the function {name}"))),
         },
@@ -172,6 +172,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
     // No session has a process id that is zero or negative.
     let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
+
     let client = view.gateway.client().clone();
     if !view.snapshot().is_superuser() {
         let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
@@ -179,15 +180,21 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
         if targets.is_empty() {
             return Ok(Datum::Bool(false));
         }
-        targets.iter().try_for_each(|target| identity::check_signal(&view.snapshot(), &target.user, terminate))?;
+        for target in &targets {
+            identity::check_signal(&view.snapshot(), &target.user, terminate)?;
+        }
     }
+
     let signal = SignalRequest { pid, terminate, ..Default::default() };
+    // Other nodes are asked only if the session is not on this one.
     let exists = view.gateway.backends().signal(&signal) || client.signal(signal).await?;
+
     let clock = Arc::clone(&view.gateway.config().clock);
     let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
     if !exists || timeout_ms == 0 {
         return Ok(Datum::Bool(exists));
     }
+
     while clock.now() < deadline {
         clock.sleep(TERMINATION_POLL).await;
         let gateways = client.gateways().await?;
@@ -195,6 +202,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
             return Ok(Datum::Bool(true));
         }
     }
+
     let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
     view.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     Ok(Datum::Bool(false))
@@ -205,11 +213,13 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
     let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
     let snapshot = access.snapshot();
     let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
+
     // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
     // sequence.
     if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
         return Ok(Datum::Null);
     }
+
     let (reader, _) = access.reader().await?;
     let value = access.backend.sequences.value(reader.main(), sequence).await?;
     Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
@@ -217,7 +227,7 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
 
 fn current_setting(view: &SessionView<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let name = text_argument(arguments, 0).unwrap_or_default();
-    let with_modes = is_transaction_mode(name).then(|| view.settings_with_modes()).transpose()?;
+    let with_modes = if is_transaction_mode(name) { Some(view.settings_with_modes()?) } else { None };
     match with_modes.as_ref().unwrap_or(view.settings).show(name) {
         Ok(value) => Ok(Datum::text(value)),
         Err(error) if is_argument_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
@@ -278,6 +288,7 @@ impl AdvisoryCall {
             [one] => Name::One(*one),
             _ => Name::One(0),
         };
+
         let locks = &backend.advisory;
         let shared = self.shared;
         match self.kind {
@@ -286,9 +297,9 @@ impl AdvisoryCall {
                 Ok(void())
             }
             AdvisoryOperation::Try(scope) => {
-                let got =
+                let is_acquired =
                     locks.take(AdvisoryRequest { name, shared, scope, wait: false, label: backend.label() }).await?;
-                Ok(Datum::Bool(got))
+                Ok(Datum::Bool(is_acquired))
             }
             AdvisoryOperation::Unlock => {
                 let unlocked = locks.unlock(name, shared).await;

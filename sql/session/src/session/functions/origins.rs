@@ -82,26 +82,25 @@ pub(crate) async fn origin_status_reader(access: &mut TransactionAccess<'_>) -> 
     access.txn().await
 }
 
-/// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
+/// Evaluates the function `pg_replication_origin_<operation>`, none of whose arguments is NULL.
 pub(crate) async fn origin_function(
     access: &mut TransactionAccess<'_>,
-    what: &str,
+    operation: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
-    check_execute(
-        &access.snapshot(),
-        oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
-    )?;
+    let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == operation).map(|(oid, _)| oid);
+    let oid = oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{operation}")))?;
+    check_execute(&access.snapshot(), oid)?;
+
     let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
     let client = access.gateway.client().clone();
     let holder = access.view().origin_holder();
-    match what {
+    match operation {
         "create" => return create_origin(access, name).await,
         "drop" => drop_origin(access, name).await?,
         "oid" => {
-            let found = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
-            return Ok(found.map_or(Datum::Null, |origin| Datum::Oid(origin.id)));
+            let origin = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
+            return Ok(origin.map_or(Datum::Null, |origin| Datum::Oid(origin.id)));
         }
         "session_setup" if arguments.get(1).and_then(Datum::as_i64).is_some_and(|pid| pid != 0) => {
             return Err(SqlError::unsupported("a replication origin that two sessions share"));
@@ -119,7 +118,9 @@ pub(crate) async fn origin_function(
         }
         "xact_setup" => access.transaction.routines.session_origin()?.lsn = datum_to_lsn(arguments.first())?,
         "xact_reset" => {
-            access.transaction.routines.origin.iter_mut().for_each(|session_origin| session_origin.lsn = Lsn::default())
+            if let Some(session_origin) = &mut access.transaction.routines.origin {
+                session_origin.lsn = Lsn::default();
+            }
         }
         "advance" => {
             let origin = find_origin(access, name).await?;
@@ -133,15 +134,19 @@ pub(crate) async fn origin_function(
             };
             origin.change(&client, former, set).await?;
         }
-        _ => return Ok(lsn_datum(find_origin(access, name).await?.newest_progress(&client).await?.remote_lsn)),
+        // Only "progress" is left.
+        _ => {
+            let origin = find_origin(access, name).await?;
+            return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
+        }
     }
     Ok(Datum::text(""))
 }
 
 /// Looks up an origin. Fails with 42704 if there is none.
 async fn find_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Origin> {
-    let found = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
-    found.ok_or_else(|| {
+    let origin = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
+    origin.ok_or_else(|| {
         SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
     })
 }
@@ -152,6 +157,7 @@ async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
         return Err(SqlError::new(SqlState::RESERVED_NAME, message)
             .with_detail("Origin names \"any\", \"none\", and names starting with \"pg_\" are reserved."));
     }
+
     access.admit_write("pg_replication_origin_create()", false)?;
     Ok(Datum::Oid(origin::create(&access.txn().await?, name).await?.id))
 }
@@ -159,6 +165,7 @@ async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
 async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
     access.admit_write("pg_replication_origin_drop()", false)?;
     let origin = find_origin(access, name).await?;
+
     let client = access.gateway.client().clone();
     if let Some(holder) = origin.newest_progress(&client).await?.holder
         && is_alive(&client, holder, Patience::LeaseExpiry).await?
@@ -166,6 +173,7 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
         let message = format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
     }
+
     origin::remove(&access.txn().await?, name).await
 }
 
@@ -176,6 +184,7 @@ async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
     if access.transaction.routines.origin.is_some() {
         return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
     }
+
     origin.check_timeline(&client).await?;
     let former = origin.former_holder(&client).await?;
     origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
@@ -191,18 +200,20 @@ pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlRes
     let lsn = session_origin.lsn;
     let is_eager = session_origin.is_eager;
     let holder = access.view().origin_holder();
+
     let has_id = access.backend.xid() != 0 && !access.transaction.is_as_of();
     let open = access.open(false)?;
     let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
     if !(is_eager || has_id || has_written || open.pending.is_some()) {
         return Ok(());
     }
+
     origin.advance(&access.txn().await?, holder, lsn).await
 }
 
 /// Fails with 42501 unless the user may call the built-in function with this oid.
 pub(crate) fn check_execute(catalog: &CatalogSnapshot, function: u32) -> SqlResult<()> {
-    catalog.securable(function).map_or(Ok(()), |found| catalog.check(&found, acl::EXECUTE))
+    catalog.securable(function).map_or(Ok(()), |securable| catalog.check(&securable, acl::EXECUTE))
 }
 
 /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.

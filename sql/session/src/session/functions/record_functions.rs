@@ -25,10 +25,12 @@ use crate::session::{
 async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> SqlResult<Vec<Value>> {
     let snapshot = access.snapshot();
     let sequence = oid.and_then(pg::oids::id_of).and_then(|id| snapshot.sequence(id));
-    let Some(sequence) = sequence.filter(|found| snapshot.check(&Securable::sequence(found), acl::SELECT).is_ok())
+    let Some(sequence) =
+        sequence.filter(|sequence| snapshot.check(&Securable::sequence(sequence), acl::SELECT).is_ok())
     else {
         return Ok(vec![Value::Null, Value::Null]);
     };
+
     let (reader, _) = access.reader().await?;
     let value = access.backend.sequences.value(reader.main(), sequence).await?;
     Ok(vec![Value::Int8(value.last), Value::Bool(value.called)])
@@ -41,6 +43,7 @@ fn check_statistics_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> Sq
     let [Value::Text(schema), Value::Text(name), column] = arguments else { return Ok(()) };
     let schema = schema.as_str();
     let name = name.as_str();
+
     // The snapshot does not list the system's relations.
     if schema.starts_with("pg_") || schema == "information_schema" {
         return Ok(());
@@ -53,6 +56,7 @@ fn check_statistics_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> Sq
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("This operation is not supported for sequences."));
     }
+
     match (catalog.resolve(Some(schema), name), column.as_str()) {
         (Err(error), _) if !catalog.has_relation(schema, name) => Err(error),
         (Ok(_), Some(column)) if SYSTEM_COLUMNS.contains(&column) => {
@@ -76,12 +80,14 @@ impl SessionHost<'_> {
             let mut session = self.session.borrow_mut();
             return self.guard.block_on(Box::pin(session.transaction().slot_access().slot_records(name, arguments)))?;
         }
+
         let catalog = self.introspection_catalog();
         let identity = || {
             let address = object_address::address_in(arguments);
-            let (kind, found) = object_address::identify(&catalog, address)?;
-            SqlResult::Ok((kind, if self.is_missing_large_object(address)? { None } else { found }))
+            let (kind, identity) = object_address::identify(&catalog, address)?;
+            SqlResult::Ok((kind, if self.is_missing_large_object(address)? { None } else { identity }))
         };
+
         match name {
             "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
             "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),

@@ -50,12 +50,14 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
         let error = SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid fork name");
         return Err(error.with_hint("Valid fork names are \"main\", \"fsm\", \"vm\", and \"init\"."));
     }
+
     let entries = |table: &Table, index: u32| index_range(SQL_KEYSPACE, table.storage_id, index);
     let of_index = |table: &Table| {
         let mut ids =
             table.indexes.iter().map(|index| index.id).chain(table.expression_indexes.iter().map(|index| index.id));
         ids.find(|id| oids::of(*id) == oid).map(|id| entries(table, id))
     };
+
     let (main_ranges, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {
         Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
         None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
@@ -63,6 +65,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
     if main_ranges.is_empty() && !has_no_keys(catalog, oid) {
         return Ok(None);
     }
+
     Ok(Some(match function {
         _ if fork != "main" => Vec::new(),
         "pg_indexes_size" => indexes,
@@ -93,6 +96,7 @@ fn database_ranges(
     else {
         return unknown_object(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
+
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
         catalog.check(&Securable::database(&database), acl::CONNECT)?;
     }
@@ -121,6 +125,7 @@ pub(crate) async fn eval_size_function(
         _ => relation_ranges(catalog, function, arguments)?,
     };
     let Some(ranges) = ranges else { return Ok(Datum::Null) };
+
     let client = gateway.client();
     let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
     let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;

@@ -79,8 +79,9 @@ pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u
             return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
         }
     };
-    let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
-    opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
+
+    let pg_type = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
+    opaque::parse(&Text::from(text), pg_type.plain(), &FormatSettings::default())
 }
 
 /// Asks all nodes for the transaction id of each session, which is 0 without one. Adds those of prepared transactions.
@@ -89,6 +90,7 @@ async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
         let gateways = gateway.client().gateways().await?;
         let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
         let mut xids = Vec::from_iter(sessions.map(|session| session.xid));
+
         // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
         // `xmax`, and must then be listed as running.
         if !xids.contains(&PENDING_XID) {
@@ -108,22 +110,25 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
         Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
         other => other.as_i64().unwrap_or_default().cast_unsigned(),
     };
+
     // FlareDB assigns no ids of 32 bits. In PostgreSQL, 1 and 2 stand for the rows that every transaction sees.
     if let Ok(small) = u32::try_from(xid) {
         return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
     }
+
     if running_xids(gateway).await?.contains(&xid) {
         return Ok(Datum::text("in progress"));
     }
+
     let outcome = gateway.backends().outcomes.lock().iter().rfind(|(ended_xid, _)| *ended_xid == xid).copied();
     if let Some((_, committed)) = outcome {
         return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
     }
-    Err(if xid >= gateway.config().pd.timestamp().await?.0 {
-        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future"))
-    } else {
-        SqlError::unsupported("the status of a transaction that has ended long ago or on another node")
-    })
+
+    if xid >= gateway.config().pd.timestamp().await?.0 {
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")));
+    }
+    Err(SqlError::unsupported("the status of a transaction that has ended long ago or on another node"))
 }
 
 /// Remembers how the transaction with this id has ended.
@@ -141,6 +146,8 @@ pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResul
     if current_xid != 0 && current_xid != PENDING_XID {
         return Ok(current_xid);
     }
+
+    // Publish the placeholder before asking PD, so that no snapshot can miss an id that lies below its `xmax`.
     let mut assignment = XidPublishGuard { backend, xid: 0 };
     assignment.backend.set_xid(PENDING_XID);
     let mut xid = 0;
@@ -156,10 +163,12 @@ pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResul
 async fn snapshot_text(gateway: &Gateway, backend: &Backend, xmax: u64) -> SqlResult<String> {
     // No transaction has an invalid id, so the next number means the same bound.
     let xmax = xmax + u64::from(!is_valid_xid(xmax));
+
     let mut running = running_xids(gateway).await?;
     running.retain(|xid| (1..xmax).contains(xid));
     running.sort_unstable();
     running.dedup();
+
     let xmin = running.first().copied().unwrap_or(xmax);
     let session_xid = backend.xid();
     let others = Vec::from_iter(running.iter().filter(|xid| **xid != session_xid).map(u64::to_string));

@@ -23,18 +23,21 @@ pub(crate) static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = Laz
         let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
         Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
     };
+
     let lines = include_str!("settings.txt").lines().chain(include_str!("extension_settings.txt").lines());
     lines.filter(|line| !line.starts_with('#')).filter_map(line).collect()
 });
 
 /// The flags of each setting that has any, by its name in lower case.
 static FLAGS: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
-    let mut all = HashMap::<_, Vec<_>>::new();
+    let mut flags_by_name = HashMap::<_, Vec<_>>::new();
     let lines = include_str!("setting_flags.txt").lines();
     for (flag, names) in lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' ')) {
-        names.split(' ').for_each(|name| all.entry(name).or_default().push(flag));
+        for name in names.split(' ') {
+            flags_by_name.entry(name).or_default().push(flag);
+        }
     }
-    all
+    flags_by_name
 });
 
 /// Returns a setting's flags, as `pg_settings_get_flags` lists them.
@@ -98,8 +101,10 @@ pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
     let description =
         DESCRIBED.get(&name.to_lowercase()).filter(|description| matches!(description.vartype, "integer" | "real"));
     let Some(description) = description else { return Ok(value.to_owned()) };
+
     let invalid = |message: String| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message);
     let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map_or(1.0, |(_, size)| *size);
+    // The units of the same kind as the setting's own. A setting in pages, `8kB`, has those of memory.
     let family = SHOWN_UNITS.into_iter().find(|units| units.contains(&description.unit.trim_start_matches('8')));
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
     let number = match (digits.parse::<f64>(), value[digits.len()..].trim()) {
@@ -110,19 +115,21 @@ pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
         _ => return Err(invalid(format!("invalid value for parameter \"{name}\": \"{value}\""))),
     };
     let number = if description.vartype == "integer" { number.round() } else { number };
-    let least = description.rest[2].1;
-    let most = description.rest[3].1;
-    if least.parse().is_ok_and(|least: f64| number < least) || most.parse().is_ok_and(|most: f64| number > most) {
+
+    let min = description.rest[2].1;
+    let max = description.rest[3].1;
+    if min.parse().is_ok_and(|min: f64| number < min) || max.parse().is_ok_and(|max: f64| number > max) {
         let unit = if description.unit.is_empty() { String::new() } else { format!(" {}", description.unit) };
-        let range = format!("the valid range for parameter \"{name}\" ({least}{unit} .. {most}{unit})");
+        let range = format!("the valid range for parameter \"{name}\" ({min}{unit} .. {max}{unit})");
         return Err(invalid(format!("{number}{unit} is outside {range}")));
     }
-    let whole = |unit: &&str| {
+
+    let in_whole_units = |unit: &&str| {
         let count = number * size(description.unit) / size(unit);
         ((count.round() / count - 1.0).abs() <= 1e-8).then(|| format!("{}{unit}", count.round()))
     };
     Ok(match family.filter(|_| number > 0.0) {
-        Some(units) => units.iter().find_map(whole).unwrap_or_else(|| format!("{number}{}", description.unit)),
+        Some(units) => units.iter().find_map(in_whole_units).unwrap_or_else(|| format!("{number}{}", description.unit)),
         None => number.to_string(),
     })
 }

@@ -21,6 +21,7 @@ impl SettingsEditor<'_> {
             self.settings.set_unchecked(name, value);
         }
         self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
+
         let roles = self.snapshot().roles().clone();
         let mut sources = BTreeMap::new();
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
@@ -37,14 +38,18 @@ impl SettingsEditor<'_> {
             };
             sources.insert(default.name.to_lowercase(), source);
         }
+
         for (name, value) in start_options::startup_settings(&startup.parameters)? {
             self.view().check_setting_privilege(&name, self.settings.session_roles().user)?;
             self.apply_setting(&name, Some(&value), false)?;
             sources.insert(name.to_lowercase(), "client");
         }
+
         let locale = self.snapshot().database_locale(self.backend.database.id);
         self.settings.set_locale(locale);
         self.settings.save_reset_values(sources);
+
+        // The client gets every reported setting once, with its final value.
         self.outbox.truncate_parameter_changes(0);
         self.outbox.add_parameter_changes(self.settings.reported());
         Ok(())
@@ -68,6 +73,7 @@ impl SettingsEditor<'_> {
         if set.local && !self.can_set_local(single)? {
             return Ok(());
         }
+
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
             (Some(name), None) if flags_of(name).any(|flag| flag == "NO_RESET") => {
                 Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("parameter \"{name}\" cannot be reset")))
@@ -93,33 +99,42 @@ impl SettingsEditor<'_> {
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(false);
         }
-        self.transaction().open(false).map(|_| true)
+        self.transaction().open(false)?;
+        Ok(true)
     }
 
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.view().check_setting(name, self.settings.session_roles().user)?;
-        let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
-        let configuration = value
-            .filter(|_| is_configuration)
-            .map(|value| text_search_configuration(&self.snapshot(), value))
-            .transpose()?;
+
+        let configuration = match value {
+            Some(value) if name.eq_ignore_ascii_case(TEXT_SEARCH) => {
+                Some(text_search_configuration(&self.snapshot(), value)?)
+            }
+            _ => None,
+        };
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
+
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
             self.transaction.set_seed(parse_seed(value)?)?;
         }
+
         if !local {
             self.settings.keep_after_frames(name);
         }
-        value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
+        if let Some(value) = value {
+            self.note_ignored_setting(name, value);
+        }
         Ok(())
     }
 
     /// Changes a setting without a check of the user's privilege.
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = identity_setting(name);
+        // Save the old values first, so that a rollback can restore them.
         self.transaction.save_settings(self.settings);
+
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
                 let identity = self.view().new_identity(setting, value)?;
@@ -128,11 +143,14 @@ impl SettingsEditor<'_> {
             (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
             (None, None) => Vec::from_iter(self.settings.reset(name)?),
         };
+
         self.outbox.add_parameter_changes(changes);
         self.transaction.update_timer(self.settings, self.gateway, self.backend);
+        // Names may resolve differently under another role or search path.
         if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
             self.names.schema_changes += 1;
         }
+
         if !local {
             self.transaction.record_setting(name, self.settings);
         }
@@ -156,6 +174,7 @@ impl SettingsEditor<'_> {
         if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(self.settings);
         }
+
         let changes = self.settings.reset_all();
         self.transaction.update_timer(self.settings, self.gateway, self.backend);
         self.outbox.add_parameter_changes(changes);

@@ -31,10 +31,9 @@ impl Settings {
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
     pub(crate) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
         if self.is_restricted() {
-            Err(denied(format!("cannot {action} within security-restricted operation")))
-        } else {
-            Ok(())
+            return Err(denied(format!("cannot {action} within security-restricted operation")));
         }
+        Ok(())
     }
 }
 
@@ -53,10 +52,9 @@ impl SessionView<'_> {
     /// Fails with 42501 if the setting requires a superuser and `user` is not one.
     pub(super) fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
         if needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
-            Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase())))
-        } else {
-            Ok(())
+            return Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase())));
         }
+        Ok(())
     }
 
     /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
@@ -65,21 +63,20 @@ impl SessionView<'_> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
+
         let catalog = self.snapshot();
         let login = self.backend.role;
         let session_user = self.settings.identity().session_user;
         let Some(name) = name.filter(|name| setting != ROLE || *name != "none") else {
-            let role = self
-                .settings
-                .login_identity()
-                .role
-                .filter(|role| name.is_none() && catalog.can_set_role(session_user, *role));
-            return Ok(if setting == ROLE {
-                SessionIdentity { session_user, role }
-            } else {
-                SessionIdentity { session_user: login, role: None }
-            });
+            if setting != ROLE {
+                return Ok(SessionIdentity { session_user: login, role: None });
+            }
+            // RESET ROLE returns to the role of the login, if that is still allowed. SET ROLE NONE does not.
+            let login_role = self.settings.login_identity().role;
+            let role = login_role.filter(|role| name.is_none() && catalog.can_set_role(session_user, *role));
+            return Ok(SessionIdentity { session_user, role });
         };
+
         let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
         let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
         match setting {
@@ -115,6 +112,7 @@ impl SettingsEditor<'_> {
         // the saved copy would include the function's temporary values.
         self.transaction.save_settings(self.settings);
         let depth = self.settings.frame_depth();
+
         let catalog = self.snapshot();
         let mut values = Vec::new();
         let mut identities = Vec::new();
@@ -126,15 +124,22 @@ impl SettingsEditor<'_> {
                 None => values.push((name, value.to_owned())),
             }
         }
+
         let user = user.map(|user| (user, catalog.roles().name_of(user)));
-        let entered = self.settings.enter_frame(&values, user).and_then(|()| {
-            identities.into_iter().try_for_each(|(setting, name)| -> SqlResult<()> {
+        let entered = self.settings.enter_frame(&values, user).and_then(|()| -> SqlResult<()> {
+            for (setting, name) in identities {
                 let identity = self.view().new_identity(setting, Some(name))?;
                 self.settings.switch_identity_in_frame(identity, catalog.roles());
-                Ok(())
-            })
+            }
+            Ok(())
         });
-        entered.inspect_err(|_| self.settings.leave_frames(depth)).map(|()| depth)
+
+        // The frame exists even after an error, and the caller then has no depth with which to leave it.
+        if let Err(error) = entered {
+            self.settings.leave_frames(depth);
+            return Err(error);
+        }
+        Ok(depth)
     }
 
     /// Validates the SET clauses of a statement that creates or alters a function or a procedure. A role or a text search
@@ -148,7 +153,8 @@ impl SettingsEditor<'_> {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            let (kind, found) = match identity_setting(&name) {
+
+            let (kind, lookup) = match identity_setting(&name) {
                 Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH => {
                     ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
@@ -158,12 +164,13 @@ impl SettingsEditor<'_> {
                     continue;
                 }
             };
-            if found.as_ref().is_err_and(|error| error.sqlstate == SqlState::INVALID_PARAMETER_VALUE) {
+
+            if lookup.as_ref().is_err_and(|error| error.sqlstate == SqlState::INVALID_PARAMETER_VALUE) {
                 let message = format!("{kind} \"{value}\" does not exist");
                 self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
             }
             if is_strict {
-                found?;
+                lookup?;
             }
         }
         Ok(())
@@ -174,7 +181,9 @@ impl SettingsEditor<'_> {
     pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
         // The caller must not choose what the names in the owner's functions mean.
         let path = "search_path=pg_catalog, pg_temp".to_owned();
-        self.enter_frame(&[path], Some(owner)).inspect(|_| self.settings.restrict())
+        let depth = self.enter_frame(&[path], Some(owner))?;
+        self.settings.restrict();
+        Ok(depth)
     }
 }
 
@@ -183,18 +192,19 @@ pub(in crate::session) fn text_search_configuration(catalog: &CatalogSnapshot, n
     if let Some(built_in) = pg::languages::named(name) {
         return Ok(built_in.to_owned());
     }
+
     let parts = catalog::oids::split_name(name);
-    let inside = |schema: &str, name: &str| {
-        let mut all = catalog.of_kind(pg::ObjectKind::TextSearchConfiguration);
-        let found = all.find(|known| known.schema == schema && known.name == name)?;
-        Some(format!("{}.{}", pg::quoted(&found.schema), pg::quoted(&found.name)))
+    let find_in_schema = |schema: &str, name: &str| {
+        let mut configurations = catalog.of_kind(pg::ObjectKind::TextSearchConfiguration);
+        let object = configurations.find(|object| object.schema == schema && object.name == name)?;
+        Some(format!("{}.{}", pg::quoted(&object.schema), pg::quoted(&object.name)))
     };
-    let found = match &parts[..] {
-        [schema, name] => inside(schema, name),
-        [name] => catalog.searched().schemas().find_map(|schema| inside(schema, name)),
+    let qualified_name = match &parts[..] {
+        [schema, name] => find_in_schema(schema, name),
+        [name] => catalog.searched().schemas().find_map(|schema| find_in_schema(schema, name)),
         _ => None,
     };
-    found.ok_or_else(|| {
+    qualified_name.ok_or_else(|| {
         let message = format!("invalid value for parameter \"default_text_search_config\": \"{name}\"");
         SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
     })
@@ -202,15 +212,16 @@ pub(in crate::session) fn text_search_configuration(catalog: &CatalogSnapshot, n
 
 /// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
 pub(crate) fn check_signal(catalog: &CatalogSnapshot, target: &str, terminate: bool) -> SqlResult<()> {
-    let (verb, what, done) =
+    let (verb, noun, participle) =
         if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
-    let may = |role: u32| catalog.acts_as(catalog.user(), role);
+    let acts_as = |role: u32| catalog.acts_as(catalog.user(), role);
+
     match catalog.roles().named(target) {
         _ if catalog.is_superuser() => Ok(()),
-        Some(role) if !role.superuser && (may(role.oid) || may(catalog::role::SIGNAL_BACKEND)) => Ok(()),
+        Some(role) if !role.superuser && (acts_as(role.oid) || acts_as(catalog::role::SIGNAL_BACKEND)) => Ok(()),
         Some(role) if !role.superuser => Err(denied(format!(
-            "must be a member of the role whose {what} is being {done} or member of pg_signal_backend"
+            "must be a member of the role whose {noun} is being {participle} or member of pg_signal_backend"
         ))),
-        _ => Err(denied(format!("must be a superuser to {verb} superuser {what}"))),
+        _ => Err(denied(format!("must be a superuser to {verb} superuser {noun}"))),
     }
 }

@@ -102,6 +102,7 @@ static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
         let (default, words) = rest.split_once(':').unwrap_or((rest, ""));
         (default, ValueType::Word(words.split(',').collect()))
     };
+
     let mut all: Vec<IgnoredSetting> = read(SWITCHES, |rest| (rest, ValueType::Switch))
         .chain(read(AMOUNTS, |rest| (rest, ValueType::Amount)))
         .chain(read(WORDS, words))

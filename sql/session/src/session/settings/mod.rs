@@ -414,6 +414,7 @@ impl Values {
 
     /// Copies one setting's current value from `settings`.
     pub fn copy_setting(&mut self, name: &str, settings: &Settings) {
+        // SET SESSION AUTHORIZATION also changes the role, and the role decides `is_superuser`.
         if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
             Arc::make_mut(&mut self.0).identity = settings.identity();
             self.copy_setting(ROLE, settings);
@@ -421,6 +422,7 @@ impl Values {
             Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
             self.copy_setting(IS_SUPERUSER, settings);
         }
+
         let stored = Arc::make_mut(&mut self.0);
         match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) => {
@@ -458,14 +460,17 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Roles and functions of older clusters may have stored this former name.
     let name = if name.eq_ignore_ascii_case("force_parallel_mode") { "debug_parallel_query" } else { name };
+
     // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
     let at = POSITIONS.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
         return Ok(SettingSlot::BuiltIn(at));
     }
+
     if let Some(ignored) = ignored_settings::find(name) {
         return Ok(SettingSlot::Ignored(ignored));
     }
+
     let lower = name.to_lowercase();
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
         return Ok(SettingSlot::Custom(lower));
@@ -482,10 +487,8 @@ impl Default for Settings {
             custom: BTreeMap::new(),
             identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
-        let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
-        let start = Arc::clone(&values);
-        let format = FormatSettings::default();
-        let typed = ParsedSettings {
+
+        let parsed = ParsedSettings {
             statement_timeout: None,
             lock_timeout: None,
             session_timeouts: SessionTimeouts::default(),
@@ -501,15 +504,16 @@ impl Default for Settings {
             track_functions: TrackFunctions::None,
             rewriting: RewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
         };
+
         Settings {
             analysis_key: values.analysis_key(),
+            reset_values: Arc::clone(&values),
             values,
-            reset_values: start,
             start_sources: Arc::default(),
             spellings: Arc::default(),
-            format,
-            search_path: path,
-            parsed: typed,
+            format: FormatSettings::default(),
+            search_path: Arc::new(["$user".to_owned(), "public".to_owned()]),
+            parsed,
             frames: Vec::new(),
             generation: 0,
             system_values: None,
@@ -525,22 +529,27 @@ impl Settings {
         self.reset_values = Arc::clone(&self.values);
         self.start_sources = Arc::new(sources);
     }
+
     /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
     pub(super) fn start_source(&self, name: &str) -> &'static str {
         let is_of_cluster = self.system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
         let fallback = if is_of_cluster { "configuration file" } else { "default" };
         self.start_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }
+
     pub(super) fn identity(&self) -> SessionIdentity {
         self.values.identity
     }
+
     pub(super) fn login_identity(&self) -> SessionIdentity {
         self.reset_values.identity
     }
+
     /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
     pub(super) fn definer(&self) -> Option<&(u32, String)> {
         self.frames.iter().rev().find_map(|frame| frame.definer.as_ref())
     }
+
     pub(super) fn session_roles(&self) -> SessionRoles {
         let SessionIdentity { session_user, role } = self.identity();
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
@@ -552,6 +561,7 @@ impl Settings {
             restricts_views: self.parsed.rewriting.restricts_views,
         }
     }
+
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
     pub(super) fn switch_identity(&mut self, identity: SessionIdentity, roles: &Roles) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).identity = identity;
@@ -561,20 +571,31 @@ impl Settings {
             (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
             (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
         ];
-        shown.into_iter().filter_map(|(name, value)| self.store(POSITIONS[name], value)).collect()
+
+        let mut changes = Vec::new();
+        for (name, value) in shown {
+            changes.extend(self.store(POSITIONS[name], value));
+        }
+        changes
     }
+
     /// Makes the innermost frame a security-restricted operation.
     pub(super) fn restrict(&mut self) {
-        self.frames.last_mut().into_iter().for_each(|frame| frame.is_restricted = true);
+        if let Some(frame) = self.frames.last_mut() {
+            frame.is_restricted = true;
+        }
     }
+
     /// Returns true within a security-restricted operation.
     pub(super) fn is_restricted(&self) -> bool {
         self.frames.iter().any(|frame| frame.is_restricted)
     }
+
     /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
     pub(super) fn frame_depth(&self) -> usize {
         self.frames.len()
     }
+
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
     /// `leave_frames`.
     pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
@@ -582,12 +603,17 @@ impl Settings {
             Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
             _ => Some(self.show(name).unwrap_or_default().to_owned()),
         };
-        let outer = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name)));
-        let outer = outer.collect();
-        self.frames.push(FunctionFrame { definer: user, saved_values: outer, outer_roles: None, is_restricted: false });
+        let saved_values = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name))).collect();
+
+        // Push the frame before any value changes, so that `leave_frames` can undo a partial success.
+        self.frames.push(FunctionFrame { definer: user, saved_values, outer_roles: None, is_restricted: false });
         self.update_user_names();
-        settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
+        for (name, value) in settings {
+            self.set(name, value)?;
+        }
+        Ok(())
     }
+
     /// Like `switch_identity`, until the innermost running function returns.
     pub(super) fn switch_identity_in_frame(&mut self, identity: SessionIdentity, roles: &Roles) {
         if let Some(frame) = self.frames.last_mut() {
@@ -595,6 +621,7 @@ impl Settings {
         }
         self.switch_identity(identity, roles);
     }
+
     /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
     /// frames remain.
     pub(super) fn leave_frames(&mut self, depth: usize) {
@@ -609,6 +636,7 @@ impl Settings {
                     None => self.inherit_system_value(name),
                 }
             }
+
             if let Some(outer) = frame.outer_roles {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
                 for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| POSITIONS[name]) {
@@ -618,11 +646,14 @@ impl Settings {
             self.update_user_names();
         }
     }
+
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
     pub(super) fn keep_after_frames(&mut self, name: &str) {
         for frame in &mut self.frames {
             frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
-            frame.outer_roles.take_if(|_| identity_setting(name).is_some());
+            if identity_setting(name).is_some() {
+                frame.outer_roles = None;
+            }
         }
     }
 
@@ -631,11 +662,13 @@ impl Settings {
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
+
     /// Returns the name and value of each setting that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
         let reported = ROWS.iter().zip(&self.values.builtin).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
+
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
     pub(super) fn spelling(&self, name: &str) -> String {
         match slot_of(name) {
@@ -645,6 +678,7 @@ impl Settings {
             Err(_) => name.to_lowercase(),
         }
     }
+
     /// Stores the value of the custom setting `key`. A new one keeps the spelling of `name` for the whole session.
     fn store_custom(&mut self, key: String, name: &str, value: String) {
         if name != key && !self.values.custom.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
@@ -653,6 +687,7 @@ impl Settings {
         Arc::make_mut(&mut self.values).custom.insert(key, value);
         self.share_custom_settings();
     }
+
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match slot_of(name)? {
@@ -666,18 +701,21 @@ impl Settings {
             }
         }
     }
+
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let rows = ROWS.iter().zip(&self.values.builtin).map(|(row, value)| (row.name, value.as_str()));
         let ignored = |ignored: &'static IgnoredSetting| {
             (ignored.name, self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
         };
+
         let mut all: Vec<_> = rows.chain(ignored_settings::all_ignored().iter().map(ignored)).collect();
         all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
         all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
+
     /// Returns the settings that EXPLAIN (SETTINGS) lists: those of the planner that do not have their defaults.
     pub(super) fn changed_for_planner(&self) -> Vec<(&'static str, String)> {
         let default = Settings::default();
@@ -689,6 +727,7 @@ impl Settings {
             .map(|(name, value)| (name, value.to_owned()))
             .collect()
     }
+
     /// Reserves the prefix `plpgsql.`. Removes the custom settings that are not PL/pgSQL's, and returns them.
     pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
         self.reserves_plpgsql = true;
@@ -698,6 +737,7 @@ impl Settings {
         self.share_custom_settings();
         unknown
     }
+
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
@@ -720,6 +760,7 @@ impl Settings {
                     let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
+
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
                 if key == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
                     return Err(invalid_value_error(&key, value)
@@ -728,6 +769,7 @@ impl Settings {
                 if pg::extensions::default_setting(&key).is_some() {
                     check_threshold(&key, value)?;
                 }
+
                 self.store_custom(key, name, value.to_owned());
                 Ok(None)
             }
@@ -743,12 +785,14 @@ impl Settings {
             }
         }
     }
+
     /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
     pub(super) fn set_unchecked(&mut self, name: &str, value: String) {
         if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
             Arc::make_mut(&mut self.values).builtin[at] = value;
         }
     }
+
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
@@ -771,22 +815,26 @@ impl Settings {
             }
         }
     }
+
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
         let mut start = Values(Arc::clone(&self.reset_values));
         start.copy_setting(SESSION_AUTHORIZATION, self);
         self.restore(&start)
     }
+
     /// Returns a snapshot of all values, for [`Settings::restore`].
     pub fn values(&self) -> Values {
         Values(Arc::clone(&self.values))
     }
+
     /// Restores earlier values, and returns the changes to report. As in PostgreSQL, custom settings created since then
     /// become empty.
     pub fn restore(&mut self, values: &Values) -> Vec<(String, String)> {
         if Arc::ptr_eq(&values.0, &self.values) {
             return Vec::new();
         }
+
         let stored = Arc::make_mut(&mut self.values);
         stored.identity = values.0.identity;
         for (name, value) in &mut stored.custom {
@@ -794,9 +842,11 @@ impl Settings {
             let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
             *value = values.0.custom.get(name).map_or(default, String::as_str).to_owned();
         }
+
         self.share_custom_settings();
         self.restore_all(&values.0)
     }
+
     /// Removes the custom settings that `values` lacks. A rollback only empties them.
     pub(super) fn remove_custom_not_in(&mut self, values: &Values) {
         if self.values.custom.len() > values.0.custom.len() {
@@ -804,10 +854,12 @@ impl Settings {
             self.share_custom_settings();
         }
     }
+
     /// Returns the schema names in `search_path`, including those of schemas that do not exist.
     pub(super) fn search_path(&self) -> &Arc<[String]> {
         &self.search_path
     }
+
     /// Returns whether a boolean setting is on.
     pub fn is_on(&self, name: &str) -> bool {
         self.show(name).is_ok_and(|value| matches!(value, "on" | "true" | "yes" | "1"))
@@ -815,16 +867,17 @@ impl Settings {
 
     /// Returns whether `client_min_messages` lets a message of this severity through.
     pub fn shows_severity(&self, severity: Severity) -> bool {
-        let least = self.show("client_min_messages").ok().map(|least| if least == INFO { "notice" } else { least });
-        let least = least.and_then(|least| MESSAGES.iter().position(|level| *level == least));
-        let place = match severity {
+        let threshold =
+            self.show("client_min_messages").ok().map(|threshold| if threshold == INFO { "notice" } else { threshold });
+        let threshold = threshold.and_then(|threshold| MESSAGES.iter().position(|level| *level == threshold));
+        let severity_name = match severity {
             Severity::Debug => "debug1",
             Severity::Log => "log",
             Severity::Notice => "notice",
             Severity::Warning => "warning",
             Severity::Info | Severity::Error | Severity::Fatal => return true,
         };
-        least <= MESSAGES.iter().position(|level| *level == place)
+        threshold <= MESSAGES.iter().position(|level| *level == severity_name)
     }
 
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
@@ -835,6 +888,7 @@ impl Settings {
             ["xmlbinary", "xmloption"].map(|name| (&ROWS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
         let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
+
         if all != *self.format.extensions {
             self.format.extensions = Arc::new(all);
             self.generation += 1;
@@ -847,17 +901,27 @@ impl Settings {
         self.store(POSITIONS["lc_ctype"], locale.ctype);
     }
 
+    /// Stores the valid value of the built-in setting at this index of [`ROWS`], and updates what is derived from it.
+    /// Returns the change if ParameterStatus reports this setting.
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.builtin[at] == value {
             return None;
         }
+
         Arc::make_mut(&mut self.values).builtin[at] = value;
         self.generation += 1;
         if ANALYSIS_SETTINGS.contains(&ROWS[at].name) {
             self.analysis_key = self.values.analysis_key();
         }
-        let value = &self.values.builtin[at].clone();
-        match ROWS[at].name {
+
+        let value = self.values.builtin[at].clone();
+        self.update_parsed(ROWS[at].name, &value);
+        ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value))
+    }
+
+    /// Updates the typed copy of the built-in setting `name`, if it has one, after its text has become `value`.
+    fn update_parsed(&mut self, name: &str, value: &str) {
+        match name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.search_path = oids::split_list(value).into(),
             ROLE | SESSION_AUTHORIZATION => self.update_user_names(),
@@ -883,7 +947,7 @@ impl Settings {
             "default_transaction_read_only" => self.parsed.default_read_only = value == "on",
             COLUMNAR => self.parsed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
             "plan_cache_mode" => {
-                self.parsed.plan_cache_mode = match value.as_str() {
+                self.parsed.plan_cache_mode = match value {
                     "force_generic_plan" => PlanCacheMode::ForceGeneric,
                     "force_custom_plan" => PlanCacheMode::ForceCustom,
                     _ => PlanCacheMode::Auto,
@@ -891,7 +955,7 @@ impl Settings {
             }
             "track_counts" => self.parsed.track_counts = value == "on",
             "track_functions" => {
-                self.parsed.track_functions = match value.as_str() {
+                self.parsed.track_functions = match value {
                     "pl" => TrackFunctions::Procedural,
                     "all" => TrackFunctions::All,
                     _ => TrackFunctions::None,
@@ -900,7 +964,7 @@ impl Settings {
             READ_FROM => self.parsed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
-            TEXT_SEARCH => self.format.text_search = value.as_str().into(),
+            TEXT_SEARCH => self.format.text_search = value.into(),
             "xmlbinary" | "xmloption" => self.share_custom_settings(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
@@ -912,9 +976,9 @@ impl Settings {
             }
             _ => {}
         }
-        ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
     }
 
+    /// Validates a value for the setting `row`, and returns it as SHOW prints it.
     fn canonical_value(&self, row: &SettingDefinition, value: &str) -> SqlResult<String> {
         let invalid = || invalid_value_error(row.name, value);
         Ok(match row.kind {

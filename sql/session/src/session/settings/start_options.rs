@@ -39,6 +39,7 @@ fn parse_options(options: &str) -> SqlResult<Vec<(String, String)>> {
             (None, Some(joined)) => joined.to_owned(),
             (None, None) => return Err(invalid_option_error(&word)),
         };
+
         let Some((name, value)) = assignment.split_once('=') else {
             let switch = if word.starts_with("--") { "--" } else { "-c " };
             return Err(SqlError::syntax(format!("{switch}{assignment} requires a value")));

@@ -63,6 +63,7 @@ impl SystemAssignment {
                 return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
             }
         };
+
         let checked = |value: &str| match row.name {
             KEEP_TIME => duration_or_off(row.name, value),
             name if let Some(kind) = cron_kind(name) => {
@@ -82,14 +83,20 @@ impl Settings {
     /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if they
     /// are unchanged, and otherwise the changes to report.
     pub(in crate::session) fn reload(&mut self, roles: &Arc<Roles>) -> Option<Vec<(String, String)>> {
-        if self.system_values.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
+        if self.system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles)) {
             return None;
         }
+
         let is_same = match self.system_values.replace(Arc::clone(roles)) {
             Some(before) => before.system_settings == roles.system_settings,
             None => roles.system_settings.is_empty(),
         };
-        (!is_same).then(|| self.restore_all(&Arc::clone(&self.values)))
+        if is_same {
+            return None;
+        }
+
+        // Restoring the present values looks up each inherited one anew.
+        Some(self.restore_all(&Arc::clone(&self.values)))
     }
 
     /// Gives all built-in settings their values in `saved`, and returns the changes to report.
@@ -97,7 +104,12 @@ impl Settings {
         Arc::make_mut(&mut self.values).assigned = saved.assigned;
         let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_value(saved, *at);
         let changed = Vec::from_iter((0..ROWS.len()).filter(is_changed));
-        changed.into_iter().filter_map(|at| self.restore_one(saved, at)).collect()
+
+        let mut changes = Vec::new();
+        for at in changed {
+            changes.extend(self.restore_one(saved, at));
+        }
+        changes
     }
 
     /// Gives the setting at this index of [`ROWS`] its value in `saved`, and returns the change to report.
@@ -130,8 +142,10 @@ impl Settings {
         if saved.assigned[at] {
             return stored;
         }
+
         match self.system_value(row) {
             Some(value) => value,
+            // The saved value came from an ALTER SYSTEM that has been reset since.
             None if stored != row.default && row.is_system_wide() => row.default,
             None => stored,
         }

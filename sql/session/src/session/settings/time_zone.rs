@@ -18,12 +18,12 @@ pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
     let zone = match quoted {
         Some(text) => pg::datetime::interval_seconds(text).and_then(zone_east_of_utc),
         None => match value.trim().parse::<f64>() {
-            Ok(hours) => Some(hours)
-                .filter(|hours| hours.is_finite())
-                .and_then(|hours| zone_east_of_utc((hours * HOUR as f64) as i64)),
+            Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * HOUR as f64) as i64),
+            Ok(_) => None,
             Err(_) => Zone::named(value),
         },
     };
+
     zone.map(|zone| zone.name().to_owned()).ok_or_else(|| {
         SqlError::new(
             SqlState::INVALID_PARAMETER_VALUE,
@@ -34,7 +34,8 @@ pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
 
 /// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
 fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
-    let (sign, back) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
+    // A POSIX zone counts west of Greenwich, so its offset has the opposite sign of its name.
+    let (sign, posix_sign) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
     let seconds = seconds.abs();
     let mut distance = format!("{:02}", seconds / HOUR);
     if seconds % HOUR != 0 {
@@ -43,7 +44,8 @@ fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
     if seconds % 60 != 0 {
         distance += &format!(":{:02}", seconds % 60);
     }
-    Zone::named(&format!("<{sign}{distance}>{back}{distance}"))
+
+    Zone::named(&format!("<{sign}{distance}>{posix_sign}{distance}"))
 }
 
 #[cfg(test)]

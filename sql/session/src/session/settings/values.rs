@@ -42,10 +42,13 @@ pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult
                 && pg::extensions::default_setting(&lower).is_none()
         }
     };
-    let detail = match is_custom_name(name) {
-        false => "Custom parameter names must be two or more simple identifiers separated by dots.".to_owned(),
-        true if is_reserved => format!("\"{prefix}\" is a reserved prefix."),
-        true => return Ok(()),
+
+    let detail = if !is_custom_name(name) {
+        "Custom parameter names must be two or more simple identifiers separated by dots.".to_owned()
+    } else if is_reserved {
+        format!("\"{prefix}\" is a reserved prefix.")
+    } else {
+        return Ok(());
     };
     Err(SqlError::new(SqlState::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
         .with_detail(detail))
@@ -95,10 +98,15 @@ pub(crate) fn canonical_date_style(value: &str, before: &str) -> Option<String> 
             "mdy" | "us" | "noneuro" | "noneuropean" => order = "MDY",
             "dmy" | "euro" | "european" => order = "DMY",
             "ymd" => order = "YMD",
-            "default" => (style, order) = ("ISO", "MDY"),
+            "default" => {
+                style = "ISO";
+                order = "MDY";
+            }
             _ => return None,
         }
     }
+
+    // German implies the order day, month, year unless another is given.
     if value.to_lowercase().contains("german") && !value.contains(',') {
         order = "DMY";
     }

@@ -228,40 +228,43 @@ impl Session {
         }
 
         let exists = self.snapshot().by_id(table.id).is_some();
-        let (state, reason) = match locked {
+        let skip_reason = match locked {
+            Ok(()) if exists => None,
+            Ok(()) => Some((SqlState::UNDEFINED_TABLE, "relation no longer exists")),
             Err(error) if !lock_request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
-                (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
-            }
-            Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
-            Ok(()) => {
-                if rewrites {
-                    self.rebuild_function_indexes(table.id).await?;
-                }
-                if let Some(totals) = totals {
-                    let counters = self.gateway.counters();
-                    let oid = catalog::oids::of(table.id);
-                    // Counters can only be added to, so adding the negated total resets this one.
-                    let dead_rows = totals.get(Counter::DeadRows, oid).unwrap_or(0);
-                    counters.add(Counter::DeadRows, oid, dead_rows.wrapping_neg());
-                    counters.add(Counter::Vacuums, oid, u64::from(!statement.full));
-                }
-                if statement.analyzes {
-                    self.analyze_table(table.id, columns).await?;
-                } else if totals.is_some() {
-                    let current = self.snapshot();
-                    let statistics = Arc::clone(self.gateway.statistics());
-                    self.guard().run(statistics.refresh_size(current.by_id(table.id).unwrap_or(table))).await?;
-                }
-                return Ok(statement.analyzes);
+                Some((SqlState::LOCK_NOT_AVAILABLE, "lock not available"))
             }
             Err(error) => return Err(error),
         };
-
-        if is_named {
-            let message = format!("skipping {verb} of \"{name}\" --- {reason}");
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
+        if let Some((state, reason)) = skip_reason {
+            if is_named {
+                let message = format!("skipping {verb} of \"{name}\" --- {reason}");
+                self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
+            }
+            return Ok(false);
         }
-        Ok(false)
+
+        if rewrites {
+            self.rebuild_function_indexes(table.id).await?;
+        }
+
+        if let Some(totals) = totals {
+            let counters = self.gateway.counters();
+            let oid = catalog::oids::of(table.id);
+            // Adding the negated total resets the counter.
+            let dead_rows = totals.get(Counter::DeadRows, oid).unwrap_or(0);
+            counters.add(Counter::DeadRows, oid, dead_rows.wrapping_neg());
+            counters.add(Counter::Vacuums, oid, u64::from(!statement.full));
+        }
+
+        if statement.analyzes {
+            self.analyze_table(table.id, columns).await?;
+        } else if totals.is_some() {
+            let current = self.snapshot();
+            let statistics = Arc::clone(self.gateway.statistics());
+            self.guard().run(statistics.refresh_size(current.by_id(table.id).unwrap_or(table))).await?;
+        }
+        Ok(statement.analyzes)
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.

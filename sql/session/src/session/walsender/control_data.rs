@@ -33,6 +33,7 @@ pub(crate) async fn control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows
     let redo_wal_file = Value::Null;
     let full_page_writes = Value::Bool(true);
     let logical_decoding = Value::Bool(true);
+
     let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
     row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
     row.extend(std::iter::repeat_n(Value::Null, COUNTERS));

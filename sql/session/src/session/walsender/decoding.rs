@@ -39,15 +39,18 @@ impl<'a> ChangesRequest<'a> {
     fn new(arguments: &'a [Value]) -> SqlResult<Self> {
         let null = |what: &str| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} must not be null"));
         let refused = |rule: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("array must {rule}"));
+
         let [slot, end, rows, options] = arguments else { return Err(SqlError::internal("an argument is missing")) };
         let slot = slot.as_str().ok_or_else(|| null("slot name"))?;
         let Value::Array(options) = options else { return Err(null("options array")) };
         if options.dims.len() > 1 {
             return Err(refused("be one-dimensional"));
         }
+
         let words: Option<Vec<&str>> = options.values.iter().map(|word| word.as_ref()?.as_str()).collect();
         let words = words.ok_or_else(|| refused("not contain nulls"))?;
         let (pairs, []) = words.as_chunks::<2>() else { return Err(refused("have even number of elements")) };
+
         Ok(ChangesRequest {
             slot,
             upto_lsn: match end {
@@ -85,18 +88,22 @@ impl ChangeRows {
                 return true;
             }
         };
+
         self.bytes += data.len() as u64;
         self.rows.push(vec![Value::Null, Value::Oid(xid), Value::Bytea(data.to_vec())]);
         if lsn == Lsn::default() {
             self.rows_awaiting_lsn += 1;
             return false;
         }
+
+        // This message's position is also that of the rows before it which had none.
         for row in self.rows.iter_mut().rev().take(1 + std::mem::take(&mut self.rows_awaiting_lsn)) {
             row[0] = Value::Int8(lsn.0.cast_signed());
         }
+
         if ends_transaction {
             self.end = lsn;
-            self.transactions = self.transactions + 1;
+            self.transactions += 1;
         }
         ends_transaction
     }
@@ -111,6 +118,7 @@ impl SessionHost<'_> {
         let mut session = self.session.borrow_mut();
         let mut slot =
             self.guard.block_on(Box::pin(session.transaction().slot_access().acquire_slot(request.slot)))??;
+
         let options = OutputOptions::parse(&request.options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(
@@ -119,11 +127,13 @@ impl SessionHost<'_> {
             );
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
         let present = Lsn::at(self.guard.block_on(closing)??);
         let start = slot.begin_read(Lsn::default(), &options)?;
         let mut decoder = self.guard.block_on(new_decoder(&session.view(), start, options))??;
         decoder.stop_at(request.upto_lsn.map_or(present, |end| end.min(present)));
+
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {
             self.guard.check(0)?;
@@ -136,7 +146,9 @@ impl SessionHost<'_> {
                 }
             }
         }
+
         slot.count_decoded(result.transactions, result.bytes);
+        // The `get` functions consume the changes. The `peek` functions leave the slot where it is.
         if function.starts_with("pg_logical_slot_get_") {
             self.guard.block_on(Box::pin(slot.confirm(result.end)))??;
         }

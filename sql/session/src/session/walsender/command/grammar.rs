@@ -93,6 +93,7 @@ pub(super) fn parse(text: &str) -> SqlResult<Option<ReplicationCommand>> {
         }
         _ => return Ok(None),
     };
+
     parser.accept(&Token::Symbol(';'));
     parser.expect(&Token::End)?;
     Ok(Some(command))
@@ -116,6 +117,7 @@ impl<'a> Parser<'a> {
         if self.accept(&Token::Keyword("PHYSICAL")) {
             return Err(SqlError::unsupported("a physical replication slot"));
         }
+
         self.expect(&Token::Keyword("LOGICAL"))?;
         let plugin = self.name()?;
         let options = if self.accept(&Token::Symbol('(')) {
@@ -136,6 +138,7 @@ impl<'a> Parser<'a> {
             }
             _ => return Err(syntax_error()),
         };
+
         let Token::Position(start) = self.token()? else { return Err(syntax_error()) };
         let options = if self.accept(&Token::Symbol('(')) { self.options(Self::plugin_option)? } else { Vec::new() };
         Ok(ReplicationCommand::Start { slot, start, options })
@@ -151,7 +154,8 @@ impl<'a> Parser<'a> {
             }
             options.push(option(self)?);
         }
-        self.expect(&Token::Symbol(')')).map(|()| options)
+        self.expect(&Token::Symbol(')'))?;
+        Ok(options)
     }
 
     fn plugin_option(&mut self) -> SqlResult<CommandOption> {
@@ -211,6 +215,7 @@ impl<'a> Parser<'a> {
         if let Some(position) = self.parse_lsn()? {
             return Ok(Token::Position(position));
         }
+
         let begins_word = |letter: char| letter.is_ascii_alphabetic() || letter == '_' || !letter.is_ascii();
         Ok(match self.rest.chars().next() {
             None => Token::End,
@@ -241,6 +246,7 @@ impl<'a> Parser<'a> {
         if high.is_empty() || low.is_empty() {
             return Ok(None);
         }
+
         *self = ahead;
         match (u32::from_str_radix(high, 16), u32::from_str_radix(low, 16)) {
             (Ok(high), Ok(low)) => Ok(Some(Lsn(u64::from(high) << 32 | u64::from(low)))),
@@ -264,10 +270,10 @@ impl<'a> Parser<'a> {
     }
 
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
-        let (taken, rest) =
-            self.rest.split_at(self.rest.find(|letter: char| !belongs(letter)).unwrap_or(self.rest.len()));
+        let end = self.rest.find(|letter: char| !belongs(letter)).unwrap_or(self.rest.len());
+        let (prefix, rest) = self.rest.split_at(end);
         self.rest = rest;
-        taken
+        prefix
     }
 }
 
@@ -282,6 +288,7 @@ fn snapshot_action(options: &[CommandOption]) -> SqlResult<SnapshotAction> {
         if name == "reserve_wal" || options[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(SqlError::syntax("conflicting or redundant options"));
         }
+
         match (name.as_str(), value.as_deref()) {
             ("snapshot", Some("export")) => action = SnapshotAction::Export,
             ("snapshot", Some("use")) => action = SnapshotAction::Use,

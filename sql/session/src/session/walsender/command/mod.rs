@@ -54,11 +54,13 @@ impl Session {
         Box::pin(async move {
             self.backend.set_exported_snapshot(None);
             let Some(command) = grammar::parse(text).transpose() else { return Ok(None) };
+
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
             self.deadline = None;
             self.transaction.message_us = None;
             self.log().log_replication(text);
+
             let command = command?;
             self.transaction.check_not_failed()?;
             run_replication_command(&mut self.transaction(), command).await.map(Some)
@@ -105,6 +107,7 @@ async fn identify_system(view: &SessionView<'_>) -> SqlResult<CommandOutput> {
 async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: CreateSlotArgs) -> SqlResult<CommandOutput> {
     check_snapshot_action(slot.snapshot, access.transaction.as_open_mut())?;
     let (position, ts) = access.slot_access().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
+
     let snapshot_name = match slot.snapshot {
         SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(access.gateway, access.backend, ts)),
         SnapshotAction::Use => {
@@ -115,6 +118,7 @@ async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: Creat
         }
         SnapshotAction::Nothing => Datum::Null,
     };
+
     Ok(only_row(
         &access.settings.format,
         vec![
@@ -136,10 +140,12 @@ async fn start_replication(
         let message = "START_REPLICATION cannot run inside a transaction block";
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
+
     let slot = access.slot_access().acquire_slot(slot).await?;
     let options = OutputOptions::parse(options)?;
     let decoder = new_decoder(&access.view(), slot.begin_read(start, &options)?, options).await?;
     let end_position = Lsn::at(slots::closed_timestamp(access.gateway).await?);
+
     // On a thread of its own the connection would block while it reads from the client, and so stop sending.
     thread::leave().await;
     Ok(CommandOutput::Stream(Box::new(WalSender::new(&access.view(), slot, decoder, end_position))))

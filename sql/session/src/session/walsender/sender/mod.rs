@@ -69,7 +69,8 @@ impl WalSender {
     /// Creates the sender of what `decoder` reads from `slot`. `end_position` is the present position of the database.
     pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
         let clock = Arc::clone(&view.gateway.config().clock);
-        let limit = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
+        let timeout = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
+
         let (queue, batches) = mpsc::channel(BATCHES_AHEAD);
         let decoder_clock = Arc::clone(&clock);
         let decoding = thread::drive(async move {
@@ -78,8 +79,9 @@ impl WalSender {
                 drop(queue.send(Err(error)).await);
             }
         });
+
         WalSender {
-            state: StreamState::new(slot.confirmed_lsn(), end_position, limit, clock.now()),
+            state: StreamState::new(slot.confirmed_lsn(), end_position, timeout, clock.now()),
             slot: Arc::new(Mutex::new(slot)),
             confirm_task: Fuse::terminated(),
             decoder_task: decoding.boxed().fuse(),
@@ -100,12 +102,17 @@ impl WalSender {
     pub async fn next(&mut self, has_room: bool) -> SqlResult<Vec<StreamMessage>> {
         loop {
             let now = self.clock.now();
-            self.state.check_timeout(now).inspect_err(|error| tracing::info!("{}", error.message))?;
+            if let Err(error) = self.state.check_timeout(now) {
+                tracing::info!("{}", error.message);
+                return Err(error);
+            }
             self.gateway.check_connected()?;
             self.update_slot()?;
+
             if has_room && let Some(keepalive) = self.state.keepalive(now) {
                 return Ok(vec![keepalive]);
             }
+
             tokio::select! {
                 biased;
                 error = self.cancel.cancelled() => return Err(error),
@@ -133,18 +140,14 @@ impl WalSender {
     /// node that is cut off, it fails at once, because the write would keep the client waiting.
     pub async fn finish(self) -> SqlResult<()> {
         self.gateway.check_connected()?;
-        let WalSender {
-            state,
-            slot,
-            confirm_task: confirming,
-            decoder_task: decoding,
-            pending_stats: (transactions, bytes),
-            ..
-        } = self;
-        drop(decoding);
-        if !confirming.is_terminated() {
-            confirming.await?;
+
+        let WalSender { state, slot, confirm_task, decoder_task, pending_stats: (transactions, bytes), .. } = self;
+        drop(decoder_task);
+        // A running write holds the slot's mutex, and makes progress only if it is polled.
+        if !confirm_task.is_terminated() {
+            confirm_task.await?;
         }
+
         let mut slot = slot.lock().await;
         slot.count_decoded(transactions, bytes);
         if state.progress.flushed > slot.confirmed_lsn() {
@@ -170,9 +173,11 @@ impl WalSender {
         let Ok(mut slot) = Arc::clone(&self.slot).try_lock_owned() else { return Ok(()) };
         slot.check_readable()?;
         slot.report(self.state.progress);
+
         if let (transactions, bytes @ 1..) = std::mem::take(&mut self.pending_stats) {
             slot.count_decoded(transactions, bytes);
         }
+
         if let Some(flushed) = self.state.confirmation(self.clock.now()) {
             self.confirm_task = async move { slot.confirm(flushed).await }.boxed().fuse();
         }
@@ -198,6 +203,7 @@ async fn run_decoder(
         if !outputs.is_empty() && queue.send(Ok(DecodedBatch { outputs, is_caught_up })).await.is_err() {
             return Ok(());
         }
+
         if is_caught_up {
             let read_time = clock.now().since(last_poll);
             interval = if has_changes {

@@ -121,11 +121,13 @@ impl StreamState {
         let position = self.progress.sent;
         let (announced, announced_at) = self.last_keepalive;
         let pause = if position > announced { KEEPALIVE_PAUSE_MIN } else { KEEPALIVE_PAUSE_MAX };
+        // After half of the timeout without feedback, the client is asked once for a reply.
         let is_late = self.timeout.is_some_and(|timeout| now.since(self.last_reply) >= timeout / 2);
         let wants_reply = is_late && !self.is_reply_requested;
         if !(wants_reply || self.owes_keepalive || now.since(announced_at) >= pause) {
             return None;
         }
+
         self.last_keepalive = (position, now);
         self.is_reply_requested = is_late;
         self.owes_keepalive = false;
@@ -144,6 +146,7 @@ impl StreamState {
                 let applied = number()?;
                 let time = number()?;
                 self.owes_keepalive |= data.try_get_u8().map_err(short)? != 0;
+
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
                 let flushed = Lsn(flushed).min(self.highest_known.max(self.progress.sent));
                 let progress = &mut self.progress;
@@ -156,6 +159,7 @@ impl StreamState {
             b'h' => {}
             kind => return Err(violation(format!("unexpected message type \"{}\"", kind.escape_ascii())).fatal()),
         }
+
         self.last_reply = now;
         self.is_reply_requested = false;
         Ok(())
@@ -166,6 +170,7 @@ impl StreamState {
         if self.timeout.is_none_or(|timeout| now.since(self.last_reply) < timeout) {
             return Ok(());
         }
+
         let message = "terminating walsender process due to replication timeout";
         let hint = "The client must answer keepalives within wal_sender_timeout.";
         Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).with_hint(hint).fatal())
@@ -179,6 +184,7 @@ impl StreamState {
         if flushed <= confirmed || confirmed_at.is_some_and(|at| now.since(at) < pause) {
             return None;
         }
+
         self.last_confirm = (flushed, Some(now));
         Some(flushed)
     }

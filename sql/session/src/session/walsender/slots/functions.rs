@@ -35,9 +35,8 @@ impl SlotAccess {
             "pg_drop_replication_slot" => self.drop_slot(name.unwrap_or_default(), false).await?,
             "pg_stat_reset_replication_slot" => self.reset_slot_statistics(name).await?,
             _ => {
-                return Ok(Datum::Other(
-                    Lsn::at(super::closed_timestamp(&self.gateway).await?).0.to_be_bytes().to_vec().into(),
-                ));
+                let position = Lsn::at(super::closed_timestamp(&self.gateway).await?);
+                return Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()));
             }
         }
         Ok(Datum::text(""))
@@ -48,14 +47,20 @@ impl SlotAccess {
         let text = |at: usize| arguments.get(at).and_then(Value::as_str);
         let flag = |at: usize| arguments.get(at).map(|value| *value == Value::Bool(true));
         let name = text(0).unwrap_or_default();
+
         let (name, position) = match function {
             "pg_create_logical_replication_slot" => {
                 self.check_slot_privilege()?;
-                match (flag(3), flag(4)) {
-                    (Some(true), _) => return Err(SqlError::unsupported("a two-phase replication slot")),
-                    (_, Some(true)) => return Err(SqlError::unsupported("the option failover of a replication slot")),
-                    _ => (name, self.create_slot(name, text(1).unwrap_or_default(), flag(2) == Some(true)).await?.0),
+                if flag(3) == Some(true) {
+                    return Err(SqlError::unsupported("a two-phase replication slot"));
                 }
+                if flag(4) == Some(true) {
+                    return Err(SqlError::unsupported("the option failover of a replication slot"));
+                }
+
+                let plugin = text(1).unwrap_or_default();
+                let is_temporary = flag(2) == Some(true);
+                (name, self.create_slot(name, plugin, is_temporary).await?.0)
             }
             "pg_copy_logical_replication_slot" => {
                 let copy = text(1).unwrap_or_default();
@@ -78,19 +83,21 @@ impl SlotAccess {
         if !self.snapshot.is_superuser() {
             return Err(denied("permission denied for function pg_stat_reset_replication_slot"));
         }
+
         let client = self.gateway.client().clone();
         let now_us = self.gateway.now_us();
-        let mut chosen = slots::statuses(&client, &self.catalog.current()).await?;
-        chosen.retain(|slot| name.is_none_or(|name| name == slot.name));
-        if let Some(name) = name.filter(|_| chosen.is_empty()) {
+        let mut statuses = slots::statuses(&client, &self.catalog.current()).await?;
+        statuses.retain(|slot| name.is_none_or(|name| name == slot.name));
+        if let Some(name) = name.filter(|_| statuses.is_empty()) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, slots::missing(name).message.clone()));
         }
+
         let reset = move |slot: &mut Slot, _: Timestamp| {
             slot.transactions = 0;
             slot.bytes = 0;
             slot.statistics_reset_us = now_us;
         };
-        for slot in chosen {
+        for slot in statuses {
             slots::update(&client, &slot.name, reset).await?;
         }
         Ok(())
@@ -103,8 +110,8 @@ impl SlotAccess {
 
     /// Returns a slot's row of `pg_stat_replication_slots`, which has zeros for an unknown slot.
     async fn slot_statistics(&self, name: &str) -> SqlResult<Rows> {
-        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
-        let slot = all.into_iter().find(|slot| slot.name == name).map(|slot| slot.record);
+        let statuses = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let slot = statuses.into_iter().find(|slot| slot.name == name).map(|slot| slot.record);
         let mut rows = SystemTable::of(PG_CATALOG, "pg_stat_replication_slots");
         cluster::replication::statistics(&mut rows, &slot.unwrap_or(Slot { name: name.to_owned(), ..Slot::default() }));
         Ok(rows.into_rows())
@@ -113,11 +120,13 @@ impl SlotAccess {
     /// Creates a slot at the position of `source`, and returns that position.
     async fn copy_slot(&self, source: &str, name: &str, temporary: Option<bool>, plugin: &str) -> SqlResult<Lsn> {
         self.check_slot_privilege()?;
-        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
-        let status = all.into_iter().find(|slot| slot.name == source).ok_or_else(|| slots::missing(source))?;
+
+        let statuses = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let status = statuses.into_iter().find(|slot| slot.name == source).ok_or_else(|| slots::missing(source))?;
         if status.is_lost {
             return Err(slot_state_error(format!("cannot copy invalidated replication slot \"{source}\"")));
         }
+
         let start = status.record.start();
         self.check_new_slot(name, plugin)?;
         self.store_slot(name, temporary.unwrap_or(status.record.is_temporary), status.record).await?;
@@ -130,12 +139,14 @@ impl SlotAccess {
         if target == Lsn(0) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
+
         let mut guard = self.acquire_slot(name).await?;
         let target = target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?));
         let minimum = guard.confirmed_lsn();
         if target < minimum {
             return Err(slot_state_error(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
         }
+
         guard.confirm(target).await?;
         Ok(guard.confirmed_lsn())
     }

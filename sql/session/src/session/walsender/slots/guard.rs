@@ -81,15 +81,16 @@ impl SlotGuard {
         let config = access.gateway.config().clone();
         let catalog = Arc::clone(&access.catalog);
         let backend = Arc::clone(&access.backend);
-        let verified = config.clock.now();
         let state = Mutex::new(AcquiredSlotState {
             confirmed_lsn: slot.start(),
-            verified_at: verified,
+            verified_at: config.clock.now(),
             failure: None,
             pending_stats: (0, 0),
             selection: None,
         });
         let acquisition = Arc::new(AcquiredSlot { config, catalog, backend, slot, state });
+
+        // The task has only a weak reference, so it ends after the guard is dropped.
         let GatewayConfig { spawn, clock, .. } = &acquisition.config;
         spawn.spawn(verify_loop(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
         SlotGuard { acquired_slot: acquisition, _claim: claim }
@@ -138,13 +139,13 @@ impl SlotGuard {
     /// if it was taken over, and with 57P03 if its record has been out of reach for too long.
     pub(crate) fn check_readable(&self) -> SqlResult<()> {
         let state = self.acquired_slot.state.lock();
-        match &state.failure {
-            Some(failure) => Err(failure.clone()),
-            None if self.acquired_slot.config.clock.now().since(state.verified_at) > UNVERIFIED_MAX => {
-                Err(SqlError::unavailable("the state of the replication slot cannot be read"))
-            }
-            None => Ok(()),
+        if let Some(failure) = &state.failure {
+            return Err(failure.clone());
         }
+        if self.acquired_slot.config.clock.now().since(state.verified_at) > UNVERIFIED_MAX {
+            return Err(SqlError::unavailable("the state of the replication slot cannot be read"));
+        }
+        Ok(())
     }
 }
 
@@ -155,13 +156,14 @@ impl Drop for SlotGuard {
         if transactions == 0 && bytes == 0 {
             return;
         }
+
         let client = config.client.clone();
         let name = slot.name.clone();
         let id = slot.id;
         let count = move |slot: &mut Slot, _: Timestamp| {
             if slot.id == id {
-                slot.transactions = slot.transactions + transactions;
-                slot.bytes = slot.bytes + bytes;
+                slot.transactions += transactions;
+                slot.bytes += bytes;
             }
         };
         // The counts are only statistics, so a failure is ignored.
@@ -184,39 +186,45 @@ impl AcquiredSlot {
     async fn verify_and_store(&self, flushed: Lsn) -> SqlResult<()> {
         let name = self.slot.name.as_str();
         let holder = self.slot.holder;
-        let asked = self.config.clock.now();
+        // The record counts as verified from the start of the request, since it may change before the reply arrives.
+        let requested_at = self.config.clock.now();
         let catalog = self.catalog.current();
         let limits = slots::limits(&self.config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
         let (transactions, bytes) = std::mem::take(&mut self.state.lock().pending_stats);
         let selection = self.state.lock().selection.clone();
+
         let change = move |slot: &mut Slot, now: Timestamp| {
             if slot.holder != holder || slot.invalidated_ms != 0 {
                 return;
             }
+
             let present = Lsn::at(Timestamp::new(now.physical_ms(), 0).prev());
             slot.confirmed = slot.confirmed.max(flushed.min(present).0);
+
             // Skip what the client has not confirmed only to save the slot, because another reader might want it.
-            if limits.keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
-                && idle_until.min(present) > slot.start()
-            {
+            let is_at_risk = limits.keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2);
+            if is_at_risk && idle_until.min(present) > slot.start() {
                 slot.idle_until = idle_until.min(present).0;
                 slot.idle_selection = selection.clone();
             }
-            slot.transactions = slot.transactions + transactions;
-            slot.bytes = slot.bytes + bytes;
+
+            slot.transactions += transactions;
+            slot.bytes += bytes;
             slot.invalidate_if_lost(now, limits);
         };
+
         let start = match slots::update(&self.config.client, name, change).await? {
             None => Err(slots::missing(name)),
             Some(slot) if slot.holder != holder => Err(slot_in_use_error(name, slot.holder)),
             Some(slot) => check_valid(&slot).map(|()| slot.start()),
         };
+
         let mut state = self.state.lock();
         match &start {
             Ok(start) => {
-                (state.confirmed_lsn, state.verified_at) =
-                    (state.confirmed_lsn.max(*start), state.verified_at.max(asked))
+                state.confirmed_lsn = state.confirmed_lsn.max(*start);
+                state.verified_at = state.verified_at.max(requested_at);
             }
             Err(error) => state.failure = Some(error.clone()),
         }

@@ -54,6 +54,7 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
     if slot.invalidated_ms == 0 {
         return Ok(());
     }
+
     let cause = if slot.is_of_old_timeline {
         "an unsafe recovery has begun a new timeline".to_owned()
     } else {
@@ -102,11 +103,13 @@ impl SlotAccess {
     /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
     pub(crate) async fn create_slot(&self, name: &str, plugin: &str, temporary: bool) -> SqlResult<(Lsn, Timestamp)> {
         self.check_new_slot(name, plugin)?;
+
         // A running transaction may have written a table before it was published. No stream has such writes, so they
         // must be in the snapshot.
         let database = self.backend.database.id;
         let waiter = (self.backend.pid, self.txn.as_ref());
         self.guard.run(Box::pin(self.gateway.writers_of_database_ended(database, waiter, &self.lock_request))).await?;
+
         let snapshot = closed_timestamp(&self.gateway).await?;
         self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
         Ok((Lsn::at(snapshot), snapshot))
@@ -136,8 +139,8 @@ impl SlotAccess {
 
     /// Fails with 55006 if a session has a slot of the database `name`. Its other slots end with the database.
     pub(crate) async fn check_no_active_slots(&self, name: &str) -> SqlResult<()> {
-        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
-        let detail = match all.iter().filter(|slot| slot.database == name && slot.active_pid.is_some()).count() {
+        let statuses = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let detail = match statuses.iter().filter(|slot| slot.database == name && slot.active_pid.is_some()).count() {
             0 => return Ok(()),
             1 => "There is 1 active slot.".to_owned(),
             count => format!("There are {count} active slots."),
@@ -178,7 +181,9 @@ impl SlotAccess {
     async fn store_slot(&self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
         let client = self.gateway.client().clone();
         maintenance::purge(&client, &self.catalog.current()).await?;
+
         let now = client.timestamp().await?;
+        // The claim must exist before the record names this session as its holder.
         let _claim = is_temporary.then(|| self.backend.claim_slot(name));
         let slot = Slot {
             name: name.to_owned(),
@@ -192,6 +197,7 @@ impl SlotAccess {
             holder: is_temporary.then(|| self.slot_holder(now)),
             ..Slot::default()
         };
+
         slots::create(&client, &slot).await?;
         self.backend.set_temporary_slot(name, is_temporary);
         Ok(())
@@ -201,15 +207,19 @@ impl SlotAccess {
     async fn become_holder(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
+
         let client = self.gateway.client().clone();
         let clock = Arc::clone(&self.gateway.config().clock);
-        let began = clock.now();
+        let started = clock.now();
+
         loop {
             let txn = client.begin().await?;
             let catalog = self.catalog.current();
             let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
             let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
+
             let new_holder = self.slot_holder(txn.start_ts());
+            // How long to wait for another holder; `None` if the slot is free, or already this session's.
             let max_wait = match record.holder {
                 Some(holder) if holder.session != new_holder.session => {
                     let sessions = SessionList::fetch(&client).await?;
@@ -221,17 +231,20 @@ impl SlotAccess {
                 }
                 _ => None,
             };
+
             match max_wait {
-                Some(max_wait) if !wait && clock.now().since(began) >= max_wait => {
+                Some(max_wait) if !wait && clock.now().since(started) >= max_wait => {
                     return Err(slot_in_use_error(name, record.holder));
                 }
                 Some(_) => {}
+                // A temporary slot ends with the session that has created it.
                 None if record.is_temporary && !self.backend.has_temporary_slot(name) => {
                     return Err(slots::missing(name));
                 }
                 None => {
                     let limits = slots::limits(&client, catalog.roles()).await?;
                     let claim = self.backend.claim_slot(name);
+                    // Take the slot only if its record is still the one that was read, since others may race for it.
                     let expected = (record.id, record.holder);
                     let take = move |slot: &mut Slot, now: Timestamp| {
                         if (slot.id, slot.holder) == expected {
@@ -239,13 +252,13 @@ impl SlotAccess {
                             slot.invalidate_if_lost(now, limits);
                         }
                     };
-                    if let Some(slot) =
-                        slots::update(&client, name, take).await?.filter(|slot| slot.holder == Some(new_holder))
-                    {
+                    let updated = slots::update(&client, name, take).await?;
+                    if let Some(slot) = updated.filter(|slot| slot.holder == Some(new_holder)) {
                         return Ok((slot, claim));
                     }
                 }
             }
+
             clock.sleep(PAUSE).await;
             self.backend.cancel.check()?;
         }
