@@ -207,7 +207,7 @@ pub fn on_large_object(
     metadata: &mut Metadata,
 ) -> SqlResult<Vec<SqlError>> {
     check_grantor(catalog, change)?;
-    let mut execution = GrantExecution::new(catalog, change, true)?;
+    let mut execution = GrantExecution::new(catalog, change)?;
     let all = all_privileges(Class::LargeObject);
     let requested = RequestedPrivileges::parse(change, all)?.object_level;
 
