@@ -127,14 +127,14 @@ impl ApplyBatch<'_> {
         let mismatch =
             |description: &str| corrupt(region, position, format!("it takes over {}, {description}", source.id));
 
-        let local_source = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
-        let local_source = keys::decode_region(&local_source).map_err(|e| wrong(&e.to_string()))?;
+        let local_source = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| mismatch("which is not here"))?;
+        let local_source = keys::decode_region(&local_source).map_err(|e| mismatch(&e.to_string()))?;
         if local_source != *source {
-            return Err(wrong(&format!("which is of epoch {} here, not of {}", local_source.epoch, source.epoch)));
+            return Err(mismatch(&format!("which is of epoch {} here, not of {}", local_source.epoch, source.epoch)));
         }
 
-        let apply = self.read_meta(keys::apply_key(source.id))?.ok_or_else(|| wrong("which has no apply state"))?;
-        let apply = keys::decode_apply(&apply).map_err(|e| wrong(&e.to_string()))?;
+        let apply = self.read_meta(keys::apply_key(source.id))?.ok_or_else(|| mismatch("which has no apply state"))?;
+        let apply = keys::decode_apply(&apply).map_err(|e| mismatch(&e.to_string()))?;
         let prepared_merge = self.read_merge_state(source)?.prepared;
         let is_prepared_for_target = prepared_merge.is_some_and(|merge| {
             merge.at == prepare_position && (merge.into.id, merge.into.epoch) == (region.id, region.epoch)

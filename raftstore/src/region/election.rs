@@ -123,7 +123,8 @@ fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ti
     let sort_key = |peer: PeerId| mix(mix(region.id.0 ^ state.term.0.rotate_left(32)) ^ peer.0);
     let may_campaign = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != state.leader;
     let voters = || region.peers.iter().filter(may_campaign).map(|peer| peer.id);
-    let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own_peer_id), own_peer_id.0)).count() as u32;
+    let rank =
+        voters().filter(|peer| (sort_key(*peer), peer.0) < (sort_key(own_peer_id), own_peer_id.0)).count() as u32;
 
     let voter_count = voters().count().max(1) as u32;
     let slot_ticks = (ticks * SPREAD_TENTHS / 10).div_ceil(voter_count);

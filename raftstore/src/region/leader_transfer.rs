@@ -48,8 +48,8 @@ impl Replica {
     fn pick_transferee(&self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
         let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
-        let is_eligible = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && able(peer.store));
-        let candidates: Vec<_> = self.progress(now).into_iter().filter(|p| near(p) && votes(p)).collect();
+        let is_eligible = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && may_lead(peer.store));
+        let candidates: Vec<_> = self.progress(now).into_iter().filter(|p| is_caught_up(p) && is_eligible(p)).collect();
         candidates.get(self.region.id.0 as usize % candidates.len().max(1)).map(|p| p.peer)
     }
 
@@ -80,7 +80,7 @@ impl Replica {
 
         if self.is_hibernating() {
             // Leave hibernation first: only the peers' responses show which of them are caught up.
-            let wakes = self.other_voters().any(|peer| able(peer.store));
+            let wakes = self.other_voters().any(|peer| may_lead(peer.store));
             if wakes {
                 self.wake();
             }

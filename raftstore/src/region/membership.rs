@@ -185,7 +185,7 @@ pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
         PeerRole::DemotingVoter => PeerRole::Learner,
         role => role,
     };
-    region.peers.iter().map(|&peer| Peer { role: settled(peer.role), ..peer }).collect()
+    region.peers.iter().map(|&peer| Peer { role: final_role(peer.role), ..peer }).collect()
 }
 
 /// Returns the region with new peers. Its conf_ver grows by the number of peers added, removed or changed.
@@ -220,7 +220,7 @@ pub(crate) fn is_same_conf_state(a: &ConfState, b: &ConfState) -> bool {
     let peer_sets = |state: &ConfState| {
         [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next].map(|ids| sorted(ids))
     };
-    all(a) == all(b) && a.auto_leave == b.auto_leave
+    peer_sets(a) == peer_sets(b) && a.auto_leave == b.auto_leave
 }
 
 #[cfg(test)]

@@ -280,7 +280,7 @@ impl Replica {
     fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
         let last = self.node.raft.raft_log.last_index();
         let is_caught_up = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + LAG_ENTRIES >= last;
-        match self.progress(now).iter().find(|p| !near(p)) {
+        match self.progress(now).iter().find(|p| !is_caught_up(p)) {
             Some(laggard) => {
                 Err(refused(format!("{} of {} is away or lags: a merge needs all peers", laggard.peer, self.id())))
             }
@@ -436,7 +436,7 @@ impl Replica {
                 && matched >= truncatable.0
                 && raft.raft_log.term(matched).is_ok_and(|term| term == raft.term)
         };
-        source_matches && raft.prs().iter().all(|(_, progress)| level(progress.matched))
+        source_matches && raft.prs().iter().all(|(_, progress)| is_caught_up(progress.matched))
     }
 
     /// Records the target region's answer that the merge prepared in `source_epoch` will never commit.

@@ -143,7 +143,7 @@ pub(super) fn for_each_record(
     let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
     let mut has_record = cursor.seek_to_first()?;
     while has_record {
-        take(cursor.key(), cursor.value()).map_err(|e| EngineError::Corrupt(e.to_string()))?;
+        visit(cursor.key(), cursor.value()).map_err(|e| EngineError::Corrupt(e.to_string()))?;
         has_record = cursor.next()?;
     }
     Ok(())

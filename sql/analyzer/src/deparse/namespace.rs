@@ -67,7 +67,7 @@ fn unique_name(preferred: &str, is_taken: impl Fn(&str) -> bool) -> String {
     while is_taken(&name) {
         number += 1;
         let suffix = format!("_{number}");
-        name = format!("{}{suffix}", &preferred[..wanted.floor_char_boundary(NAME_LENGTH - suffix.len())]);
+        name = format!("{}{suffix}", &preferred[..preferred.floor_char_boundary(NAME_LENGTH - suffix.len())]);
     }
     name
 }

@@ -176,7 +176,7 @@ impl Server {
             None => self.relations().await?,
         };
         let queries = relations.iter().map(|(name, is_table)| {
-            if is_table {
+            if *is_table {
                 Step::simple(INSPECTOR, format!("SELECT * FROM ONLY {name}"))
             } else {
                 Step::simple(INSPECTOR, format!("SELECT last_value, is_called FROM {name}"))
