@@ -333,7 +333,7 @@ impl RequestContext<'_> {
         self.add_durably_locked_rows(&mut request);
         let ending_txn = Some(Timestamp(request.start_ts));
         let response =
-            self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
+            self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await?;
 
         if is_paced {
             self.rest_after(BulkWork::Resolve, started_at, request.keys.len()).await;

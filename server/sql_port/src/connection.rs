@@ -192,7 +192,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
-        if gateway::thread::is_dedicated() && over(&self.phase.borrow()) {
+        if gateway::thread::is_dedicated() && is_over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
 

@@ -176,10 +176,10 @@ impl Rule {
         let invalid_address = || invalid_rule(format!("invalid address or mask in \"{address}\""));
         let network = match address.parse::<IpAddr>() {
             _ if address == "all" => None,
-            _ if address.contains('/') => Some(address.parse().map_err(|_| wrong())?),
+            _ if address.contains('/') => Some(address.parse().map_err(|_| invalid_address())?),
             Ok(ip) => {
-                let mask = single_word(next("netmask specification")?)?.parse().map_err(|_| wrong())?;
-                Some(IpNet::with_netmask(ip, mask).map_err(|_| wrong())?)
+                let mask = single_word(next("netmask specification")?)?.parse().map_err(|_| invalid_address())?;
+                Some(IpNet::with_netmask(ip, mask).map_err(|_| invalid_address())?)
             }
             Err(_) => return Err(BadRule::Unsupported(format!("the host name \"{address}\" in a login rule"))),
         };
