@@ -366,20 +366,18 @@ pub async fn fill_in(
 
     let reader = transaction.reader(gateway, &[table]).await?;
     let entries = (table.storage_id, index.id);
-    let snapshot = transaction
-        .snapshot
-        .filter(|usable_from| !unpublished && pending.catalog.usable_from(table.id) <= *usable_from);
+    let snapshot = transaction.snapshot.filter(|ts| !unpublished && pending.catalog.usable_from(table.id) <= *ts);
     let backfill = transaction.guard.run(async {
         transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
-        if let Some((older, usable_from)) = transaction.txn.as_ref().zip(snapshot)
-            && backfill::load_at(gateway, &reader, older, usable_from, &new, &codec, transaction).await?
+        if let Some((older, snapshot_ts)) = transaction.txn.as_ref().zip(snapshot)
+            && backfill::load_at(gateway, &reader, older, snapshot_ts, &new, &codec, transaction).await?
         {
-            return validate::unique(gateway, &new, &index).await.map(|()| usable_from);
+            return validate::unique(gateway, &new, &index).await.map(|()| snapshot_ts);
         }
 
         let has_entries = backfill::load(gateway, &reader, &new, codec, transaction).await?;
-        // `usable_from` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
-        // single-statement transaction: `reader` began after the table was locked, so its timestamp will do.
+        // Snapshots may use the index from this timestamp on. An empty index in a single-statement transaction needs no
+        // request to PD: `reader` began after the table was locked, so its timestamp will do.
         let usable_from =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| usable_from)
