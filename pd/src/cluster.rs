@@ -341,9 +341,9 @@ impl Cluster {
             }
         }
 
-        let is_as_new =
+        let is_at_least_as_new =
             |id: &RegionId| *id != new.region.id && self.regions[id].region.epoch.version >= new.region.epoch.version;
-        self.overlapping(&new.region.range).iter().any(is_as_new)
+        self.overlapping(&new.region.range).iter().any(is_at_least_as_new)
     }
 
     fn overlapping(&self, range: &KeyRange) -> Vec<RegionId> {

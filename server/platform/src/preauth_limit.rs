@@ -82,7 +82,7 @@ impl PreauthListener {
         let number = self.last_number;
         let eviction_token = CancellationToken::new();
         waiting.entry(address.ip()).or_default().insert((false, number), eviction_token.clone());
-        PreauthPermit { address, id: number, eviction_token: eviction_token, connections: self.connections.clone() }
+        PreauthPermit { address, id: number, eviction_token, connections: self.connections.clone() }
     }
 }
 

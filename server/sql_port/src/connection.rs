@@ -390,8 +390,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.send_results(&[]).await
     }
 
-    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `outcome` is the message's
-    /// result, which is returned unchanged.
+    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `outcome` is the
+    /// message's result, which is returned unchanged.
     fn record_statement(
         &self,
         portal: Option<&str>,
