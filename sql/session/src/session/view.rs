@@ -158,7 +158,7 @@ impl SessionView<'_> {
 
     /// Returns `catalog` as seen with the session's search path and user, from the session's cache if possible.
     fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older_version| older_version.version);
+        let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
         let path = self.settings.search_path();
         let session_key = (self.settings.session_roles(), self.names.has_temporary, older_version);
 

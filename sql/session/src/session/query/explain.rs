@@ -105,9 +105,9 @@ impl Session {
         self.transaction.round_trips = outer_trips;
 
         // Unused sequence values are given back even if the statement has failed.
-        let give_back = self.transaction().return_unused_values();
+        let cleanup = self.transaction().return_unused_values();
         let mut queries = queries?;
-        give_back?;
+        cleanup?;
 
         if commits {
             self.commit().await?;

@@ -301,8 +301,8 @@ impl Session {
 
         // Unused sequence values are given back even after an error, which then takes precedence.
         if matches!(plan.kind, PlanKind::Query(_)) {
-            let give_back = self.transaction().return_unused_values();
-            started = started.and_then(|running| give_back.map(|()| running));
+            let cleanup = self.transaction().return_unused_values();
+            started = started.and_then(|running| cleanup.map(|()| running));
         }
 
         let mut running = match started {
