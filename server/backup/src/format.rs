@@ -108,8 +108,8 @@ pub struct FileEntry {
     /// The SHA-256 of the compressed file.
     #[serde(with = "hex_text")]
     pub sha256: Vec<u8>,
-    /// The file's path, relative to the backup location. It tells nothing about the content of an encrypted file, and is
-    /// not used again after the file's deletion.
+    /// The file's path, relative to the backup location. It tells nothing about the content of an encrypted file, and
+    /// is not used again after the file's deletion.
     pub name: String,
 }
 
