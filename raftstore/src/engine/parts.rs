@@ -25,7 +25,7 @@ pub struct Part {
     pub checksum: u32,
 }
 
-/// Returns the file name of the exported file with index `index`, such as `0000.sst` for the first.
+/// Returns the file name of the exported file at `index`, such as `0000.sst` for the first.
 pub fn part_name(index: usize) -> String {
     format!("{index:04}.sst")
 }

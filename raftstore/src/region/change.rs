@@ -286,7 +286,7 @@ impl Replica {
             let lag = progress_of(promoted).map_or(last, |p| last - p.matched.0);
             if lag > CAUGHT_UP_ENTRIES {
                 return Err(refused(format!(
-                    "{promoted} lag {lag} entries of {id}: a learner becomes a voter when it lag at most \
+                    "{promoted} lacks {lag} entries of {id}: a learner becomes a voter when it lacks at most \
                      {CAUGHT_UP_ENTRIES}"
                 )));
             }

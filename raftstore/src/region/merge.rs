@@ -154,7 +154,7 @@ impl MergeProgress {
     }
 }
 
-/// Returns whether the epoch `epoch` is newer than `other` in `conf_ver` or in `version`.
+/// Returns whether `epoch` is newer than `other` in `conf_ver` or in `version`.
 pub(crate) fn is_newer_epoch(epoch: Epoch, other: Epoch) -> bool {
     epoch.conf_ver > other.conf_ver || epoch.version > other.version
 }

@@ -272,7 +272,7 @@ async fn next_completed<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> 
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
-/// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to the queue
+/// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to
 /// `queue`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
 fn step(committer: &mut Committer, queue: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);

@@ -103,13 +103,13 @@ impl Run {
         self.record[suffixes..].get(start..end(number)).unwrap_or_default()
     }
 
-    /// Overwrites `out` with the key of the entry at position `position`.
+    /// Overwrites `out` with the key of the entry at `position`.
     pub fn key_into(&self, position: usize, out: &mut Vec<u8>) {
         self.key_prefix().clone_into(out);
         out.extend_from_slice(self.suffix(2 * position));
     }
 
-    /// Overwrites `out` with the value of the entry at position `position`.
+    /// Overwrites `out` with the value of the entry at `position`.
     pub fn value_into(&self, position: usize, out: &mut Vec<u8>) {
         self.value_prefix().clone_into(out);
         out.extend_from_slice(self.suffix(2 * position + 1));

@@ -612,7 +612,7 @@ impl SpilledLocksGuard {
         self.client.check_rows(self.start_ts, batch.locks_to_verify.clone(), self.client.deadline()).await
     }
 
-    /// Prewrites `mutations`, a sorted slice of the batch `batch`, with one request for each region.
+    /// Prewrites `mutations`, a sorted slice of `batch`, with one request for each region.
     async fn prewrite(&self, batch: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let mut backoff = Backoff::ROUTING;
