@@ -38,7 +38,7 @@ impl LocalSession {
         LocalSession { thread: SessionThread::in_lockstep(), ..self }
     }
 
-    /// Runs `method` on the session's thread. The session moves into the call, and is lost if that is dropped.
+    /// Runs `method`, on a thread if it asks for one. The session moves into the call, and is lost if that is dropped.
     pub(crate) async fn call<T: Send + 'static>(
         &mut self,
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
