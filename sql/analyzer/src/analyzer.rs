@@ -9,7 +9,7 @@ use pg::{
     Error, Result, Runtime, SessionSnapshot, SqlState, Value,
     catalog::{Catalog, Function, Relation, StoredSql},
     oid,
-    stack::{MAX_DEPTH, too_deep},
+    stack::{MAX_DEPTH, RELATION_LEVELS, too_deep},
     tree::Expr,
 };
 
@@ -180,12 +180,11 @@ impl<'a> Analyzer<'a> {
 
     /// Like [`Self::nested`], for a query, a join or a set operation.
     pub(crate) fn nested_relation<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        // The planner needs far more stack for one of these than for a level of an expression.
-        const LEVELS: usize = 4;
-        self.nested_by(LEVELS, work)
+        self.nested_by(RELATION_LEVELS, work)
     }
 
-    fn nested_by<T>(&mut self, levels: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    /// Like [`Self::nested`], for work that lies `levels` deeper in the tree.
+    pub(crate) fn nested_by<T>(&mut self, levels: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.nesting + levels > MAX_DEPTH {
             return Err(too_deep());
         }

@@ -12,6 +12,7 @@ use pg::{
 pub use crate::copy_from::CopyFrom;
 use crate::{
     Analyzer, Lookups, Parameters, ctid_scans,
+    query::check_plan_depth,
     rewrite::{Origin, Product, note_privileges},
 };
 
@@ -110,6 +111,7 @@ impl Analyzer<'_> {
     pub(crate) fn finish(&mut self, mut query: Query, parameter_types: &[u32], has_rows: bool) -> Result<Statement> {
         remove_unread_ctes(&mut query);
         self.expand_relations(&mut query, &mut Vec::new())?;
+        check_plan_depth(&query)?;
 
         let authority = self.session.user.authority.as_deref();
         let refusal = authority.and_then(|authority| self.check_relations(&query, authority).err());

@@ -7,6 +7,7 @@
 //! | --- | --- | --- |
 //! | the grammar's | [`MAX_PARSE_DEPTH`], measured on its tokens | 54001 |
 //! | the analysed one, with its views and rules | [`MAX_DEPTH`] | 54001 |
+//! | the plan, which nests the items of FROM and the queries of WITH | [`MAX_DEPTH`] | 54001 |
 //! | an inlined function or subquery | a few hundred levels | it is not inlined |
 //! | DataFusion's | `planner::columnar::block` | the executor runs the block |
 //! | sqlparser's | `syntax::candidate` | the statement gets no key plan |
@@ -23,6 +24,10 @@ pub const THREAD_STACK_BYTES: usize = if cfg!(debug_assertions) { 256 << 20 } el
 /// The deepest nesting of an analysed statement, in levels of an expression. PostgreSQL's default stack holds somewhat
 /// fewer.
 pub const MAX_DEPTH: usize = 5_000;
+
+/// The levels of [`MAX_DEPTH`] that a query, a join or a set operation counts for. The planner needs far more stack for
+/// one of these than for a level of an expression.
+pub const RELATION_LEVELS: usize = 4;
 
 /// The deepest nesting of a parse tree. It exceeds [`MAX_DEPTH`], because the text of a stored definition spells out
 /// casts, and because the grammar nests a chain of UNIONs, which the analyser reads as a list.

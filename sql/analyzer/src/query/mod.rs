@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod children;
+mod depth;
 mod expansion;
 mod from;
 mod function;
@@ -20,4 +21,4 @@ mod subquery;
 mod window;
 mod with;
 
-pub(crate) use self::name::figure_name;
+pub(crate) use self::{depth::check_plan_depth, name::figure_name};

@@ -68,7 +68,7 @@ impl Analyzer<'_> {
     /// Applies views and policies at all levels of a query. `active` has the relations whose query or policies are being
     /// expanded.
     pub(crate) fn expand_relations(&mut self, query: &mut Query, active: &mut Vec<u32>) -> Result<()> {
-        self.nested(|analyzer| {
+        self.nested_relation(|analyzer| {
             query.sources_mut().try_for_each(|inner| analyzer.expand_relations(inner, active))?;
             query.exprs_mut().into_iter().try_for_each(|expr| analyzer.expand_subqueries(expr, active))?;
             let mut used = scanned_relations(query);
@@ -78,7 +78,14 @@ impl Analyzer<'_> {
     }
 
     pub(super) fn expand_subqueries(&mut self, expr: &mut Expr, active: &mut Vec<u32>) -> Result<()> {
-        expr.subqueries_mut().into_iter().try_for_each(|inner| self.expand_relations(inner, active))
+        if expr.subqueries().is_empty() {
+            return Ok(());
+        }
+
+        // A view in a subquery lies beneath the expression around it.
+        self.nested_by(expr.depth(), |analyzer| {
+            expr.subqueries_mut().into_iter().try_for_each(|inner| analyzer.expand_relations(inner, active))
+        })
     }
 
     fn expand_relation(&mut self, query: &mut Query, at: usize, active: &mut Vec<u32>) -> Result<()> {

@@ -3,7 +3,12 @@
 use std::rc::Rc;
 
 use catalog::error::SqlResult;
-use pg::{eval::as_column, operators::order_class, tree::Expr};
+use pg::{
+    eval::as_column,
+    operators::order_class,
+    stack::{MAX_DEPTH, RELATION_LEVELS, too_deep},
+    tree::Expr,
+};
 use table::statistics::LEAST_ROWS;
 
 use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
@@ -82,6 +87,12 @@ impl JoinTreeFlattener<'_> {
 
     fn add(&mut self, tree: JoinTree, list: &mut JoinList) -> SqlResult<()> {
         self.host.check_interrupts()?;
+
+        // Each item is a level of the plan. Pulled-up subqueries make the list longer than any that the analyser saw.
+        if list.items.len() * RELATION_LEVELS > MAX_DEPTH {
+            return Err(too_deep().into());
+        }
+
         let relation = match tree {
             JoinTree::Inner { items, conditions } => {
                 if items.is_empty() {

@@ -251,6 +251,17 @@ async fn deepest_statements() {
         assert_eq!(error.sqlstate, SqlState::STATEMENT_TOO_COMPLEX, "{}", nested(2));
     }
 
+    // The planner would nest these lists.
+    let count = pg::stack::MAX_DEPTH / pg::stack::RELATION_LEVELS + 1;
+    let list = |item: fn(usize) -> String| String::from_iter((0..count).map(item));
+    for sql in [
+        format!("select 1 from one{}", list(|n| format!(", one t{n}"))),
+        format!("select 1 from one where true{}", " and a in (table one)".repeat(count)),
+        format!("with w0 as (table one){} table w{count}", list(|n| format!(", w{} as (table w{n})", n + 1))),
+    ] {
+        assert_eq!(simple(&mut session, &sql).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
+    }
+
     // The grammar takes this one, so the analyser must refuse it.
     let too_deep = format!("create view v as select a{} from one", " * a".repeat(pg::stack::MAX_DEPTH + 1));
     assert_eq!(simple(&mut session, &too_deep).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
