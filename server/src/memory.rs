@@ -85,10 +85,9 @@ impl Default for Budget {
     /// Returns the default memory limit: a quarter of the memory of the machine or container. If that is under 2 GiB,
     /// the limit is 2 GiB or three quarters of the memory, whichever is less.
     fn default() -> Budget {
-        let machine = rustix::system::sysinfo();
         let container = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
         let limits = container.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-        let all = limits.fold(machine.totalram as usize * machine.mem_unit as usize, usize::min);
+        let all = limits.fold(machine_bytes(), usize::min);
         Budget { bytes: (all / 4).max((all / 4 * 3).min(2 << 30)).max(LEAST_BYTES), nodes: 1 }
     }
 }
@@ -126,7 +125,8 @@ impl Budget {
         let open_files = descriptors.min((node_bytes / BYTES_PER_OPEN_FILE) as u64);
         RocksOptions {
             open_files: default.open_files.max(open_files.try_into().unwrap_or(i32::MAX)),
-            block_cache_bytes: node_bytes / 8,
+            // RocksDB maps the cache's whole table at once, and aborts the process if the kernel refuses that.
+            block_cache_bytes: (node_bytes / 8).min(machine_bytes()),
             memtable_bytes: default.memtable_bytes.min(node_bytes / 32).min(split_bytes as usize / 3 * 2),
             ..default
         }
@@ -143,6 +143,12 @@ impl Budget {
         PROCESS.nodes.lock().push(Arc::downgrade(node));
         table::memory::measure_with(&PROCESS);
     }
+}
+
+/// Returns the physical memory of the machine, in bytes.
+fn machine_bytes() -> usize {
+    let machine = rustix::system::sysinfo();
+    machine.totalram as usize * machine.mem_unit as usize
 }
 
 /// Periodically checks the process's memory use, and frees caches near the limit. This is needed because serving

@@ -6,7 +6,7 @@ use platform::tls::certificate::Subject;
 use tests::cluster::{binary, output};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 
-use super::{START, assert_refused};
+use super::{Process, START, assert_refused};
 
 const DURATION_FLAGS: [(&str, &str); 15] = [
     (START, "--down-after"),
@@ -44,6 +44,13 @@ async fn each_flag_refuses_a_unit_of_another_kind_and_too_much() {
     }
 
     assert_refused(dir.path(), "backup schedule set --keep=7", &["--keep", "with a unit"]).await;
+}
+
+#[tokio::test]
+async fn a_node_starts_with_the_largest_memory_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Process::start(dir.path(), &format!("{START} --memory=64TiB")).await;
+    node.connect().await.unwrap();
 }
 
 #[tokio::test]
