@@ -548,7 +548,7 @@ impl RequestContext<'_> {
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
-                for handover in request.handover {
+                if let Some(handover) = request.handover {
                     self.accept_handover(handover);
                 }
                 let ttl = Duration::from_millis(request.ttl_ms).min(MAX_TTL);

@@ -68,9 +68,10 @@ mod tests {
             for (first, count, inserts) in steps {
                 let (mut map, mut model) = copies.last().unwrap().clone();
                 for key in first..=first + count {
-                    match inserts {
-                        true => prop_assert_eq!(map.insert(key, first), model.insert(key, first)),
-                        false => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                    if inserts {
+                        prop_assert_eq!(map.insert(key, first), model.insert(key, first));
+                    } else {
+                        prop_assert_eq!(map.remove(&key), model.remove(&key));
                     }
                 }
                 prop_assert!(map.keys().eq(model.keys()));

@@ -32,7 +32,6 @@ use crate::{
     export::ParquetExport,
     memory_pool::task_context,
     optimizer::{self, join_mode},
-    scan::exec::RegionScan,
     state::TARGET_PARTITIONS,
     subplan::Step,
 };

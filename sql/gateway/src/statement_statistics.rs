@@ -138,8 +138,8 @@ fn merge(status: &mut StatementStatus, more: &StatementStatus) {
 
     status.min_ms = status.min_ms.min(more.min_ms);
     status.max_ms = status.max_ms.max(more.max_ms);
-    status.calls = status.calls + more.calls;
-    status.rows = status.rows + more.rows;
+    status.calls += more.calls;
+    status.rows += more.rows;
     status.sequential_round_trips += more.sequential_round_trips;
 }
 

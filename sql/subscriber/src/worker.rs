@@ -384,7 +384,7 @@ impl Worker {
         self.last_report = (self.now(), activity.position);
         let update = |report: &mut Report| {
             report.activity = activity;
-            report.missing_rows = report.missing_rows + missing_rows;
+            report.missing_rows += missing_rows;
             change(report);
         };
         state::update_report(&client, self.object.id, update).await

@@ -168,7 +168,7 @@ impl Analyzer<'_> {
         }
 
         let level = self.level_mut();
-        level.set_calls = level.set_calls + 1;
+        level.set_calls += 1;
         level.last_set_call = at;
         Ok(())
     }

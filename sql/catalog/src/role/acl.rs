@@ -255,9 +255,10 @@ mod tests {
                 let privileges = wanted & acl.held(&[grantor], OWNER).options;
                 let options = if option { privileges } else { 0 };
                 let item = AclItem { grantee, grantor, privileges, options };
-                match grants {
-                    true => drop(acl.grant(item, &grantors)),
-                    false => acl.revoke(AclItem { privileges: privileges & !options, ..item }, true, &grantors).unwrap(),
+                if grants {
+                    drop(acl.grant(item, &grantors));
+                } else {
+                    acl.revoke(AclItem { privileges: privileges & !options, ..item }, true, &grantors).unwrap();
                 }
                 for item in &acl.items {
                     prop_assert!(item.privileges != 0 && item.options & !item.privileges == 0);

@@ -46,7 +46,7 @@ impl ExactSum {
         let Some(rest) = self.small_sum.checked_sub(number) else { return false };
         self.at_scale -= i64::from(number.scale == rest.scale);
         self.small_sum = rest;
-        self.count = self.count - 1;
+        self.count -= 1;
         self.at_scale > 0 || rest.scale == 0
     }
 

@@ -185,11 +185,11 @@ fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool)
     if !flags.contains('q') {
         if let Some(literal) = rest.strip_prefix("***=") {
             rest = literal;
-            flags = flags + "q";
+            flags += "q";
         } else if let Some((options, behind)) = embedded_options(rest) {
             expanded = format!("***:(?{})", options.replace('q', "t"));
             rest = behind;
-            flags = flags + options;
+            flags += options;
         }
     }
 

@@ -111,9 +111,9 @@ pub(super) fn estimate_ndistinct(counts: impl Iterator<Item = usize>, share: f64
     let mut once = 0.0_f64;
     let mut values = 0.0_f64;
     for count in counts {
-        kinds = kinds + 1.0;
-        once = once + f64::from(count == 1);
-        values = values + count as f64;
+        kinds += 1.0;
+        once += f64::from(count == 1);
+        values += count as f64;
     }
     (kinds / (1.0 - (1.0 - share.min(1.0)) * once / values.max(1.0))).round()
 }
