@@ -7,7 +7,7 @@
 //! transactions.
 //!
 //! *Pacing* protects the latency of short transactions. While they commit, a large transaction's work comes in small
-//! pieces, and the store rests after each for a multiple of its duration. The rests of parallel requests add up.
+//! pieces, and the store pauses after each for a multiple of its duration. The pauses of parallel requests add up.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,7 +21,7 @@ use raftstore::Instant;
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
 /// The write rate allowed when the backlog is at its maximum, in bytes per second. Small and large writes each get this
 /// rate.
-const LEAST_RATE: f64 = (4 << 20) as f64;
+const MIN_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
 /// Two thresholds for a follower's replication lag, in bytes. Writes are delayed above the first. The delay is longest
@@ -42,9 +42,9 @@ pub(crate) enum BulkWork {
 }
 
 impl BulkWork {
-    /// Returns the rest after this work on `keys` keys, which took `duration`. The limit for each key keeps a slow
-    /// network from starving the work: rests alone never hold it below 250,000 and 50,000 keys a second.
-    fn rest(self, duration: Duration, keys: usize) -> Duration {
+    /// Returns the pause after this work on `keys` keys, which took `duration`. The limit for each key keeps a slow
+    /// network from starving the work: pauses alone never hold it below 250,000 and 50,000 keys a second.
+    fn pause(self, duration: Duration, keys: usize) -> Duration {
         let (factor, max_per_key) = match self {
             BulkWork::Spill => (1, Duration::from_micros(4)),
             BulkWork::Resolve => (3, Duration::from_micros(20)),
@@ -66,16 +66,16 @@ pub struct Replication {
 #[derive(Default)]
 pub(crate) struct FlowControl {
     /// The time at which the last delayed small write may proceed. The next one adds its own delay to this.
-    small_paid_at: Instant,
+    next_small_write_at: Instant,
     /// The time at which the last delayed large write may proceed. The next one adds its own delay to this.
-    large_paid_at: Instant,
+    next_large_write_at: Instant,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
     unreplicated_writes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
     /// The store's highest commit timestamp when bulk work last looked, and when that was seen to rise.
     last_commit: (Timestamp, Option<Instant>),
-    /// The time at which the latest rest after bulk work ends.
-    rest_ends_at: Instant,
+    /// The time at which the latest pause after bulk work ends.
+    pause_ends_at: Instant,
 }
 
 impl FlowControl {
@@ -88,19 +88,19 @@ impl FlowControl {
         self.last_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
     }
 
-    /// Returns how long to rest after paced `work` on `keys` keys, which took `duration`.
-    pub(crate) fn rest_after(&mut self, now: Instant, work: BulkWork, duration: Duration, keys: usize) -> Duration {
-        self.rest_ends_at = (self.rest_ends_at.max(now) + work.rest(duration, keys)).min(now + MAX_DELAY);
-        self.rest_ends_at.since(now)
+    /// Returns how long to pause after paced `work` on `keys` keys, which took `duration`.
+    pub(crate) fn pause_after(&mut self, now: Instant, work: BulkWork, duration: Duration, keys: usize) -> Duration {
+        self.pause_ends_at = (self.pause_ends_at.max(now) + work.pause(duration, keys)).min(now + MAX_DELAY);
+        self.pause_ends_at.since(now)
     }
 
     /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
-    pub(crate) fn delay_small(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
-        charge(&mut self.small_paid_at, now, bytes, f64::from(compaction_debt) / 100.0)
+    pub(crate) fn small_write_delay(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
+        charge(&mut self.next_small_write_at, now, bytes, f64::from(compaction_debt) / 100.0)
     }
 
     /// Returns the delay of a large write to a region.
-    pub(crate) fn delay_large(
+    pub(crate) fn large_write_delay(
         &mut self,
         now: Instant,
         bytes: usize,
@@ -126,7 +126,7 @@ impl FlowControl {
         writes.push_back((log.committed, bytes));
 
         let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
-        charge(&mut self.large_paid_at, now, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
+        charge(&mut self.next_large_write_at, now, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
     }
 }
 
@@ -136,7 +136,7 @@ fn charge(paid_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> D
     if pressure == 0.0 {
         return Duration::ZERO;
     }
-    let price = Duration::from_secs_f64(bytes as f64 * pressure * pressure / LEAST_RATE);
+    let price = Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND);
     *paid_at = ((*paid_at).max(now) + price).min(now + MAX_DELAY);
     paid_at.since(now)
 }
@@ -158,8 +158,9 @@ mod tests {
         let mut now = Instant::default();
         let mut written = 0;
         while now.0 < Duration::from_secs(10) {
-            now =
-                now + Duration::from_millis(10) + control.delay_large(now, MIB, compaction_debt, log(written, written));
+            now = now
+                + Duration::from_millis(10)
+                + control.large_write_delay(now, MIB, compaction_debt, log(written, written));
             written += 1;
         }
         written
@@ -174,12 +175,12 @@ mod tests {
     fn a_lagging_follower_delays_large_writes_only_until_it_has_caught_up() {
         let mut control = FlowControl::default();
         let at = |index| Instant(Duration::from_secs(index));
-        let delays = Vec::from_iter((0..200).map(|index| control.delay_large(at(index), MIB, 0, log(index, 0))));
+        let delays = Vec::from_iter((0..200).map(|index| control.large_write_delay(at(index), MIB, 0, log(index, 0))));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
         assert!(control.unreplicated_writes[&REGION].len() < 70);
-        assert_eq!(control.delay_small(at(199), 1000, 0), Duration::ZERO);
-        assert_eq!(control.delay_large(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
+        assert_eq!(control.small_write_delay(at(199), 1000, 0), Duration::ZERO);
+        assert_eq!(control.large_write_delay(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
     }
 
     #[test]
@@ -196,19 +197,19 @@ mod tests {
         let mut control = FlowControl::default();
         let now = Instant::default();
         let duration = Duration::from_millis(1);
-        let mut rest = |duration, keys| control.rest_after(now, BulkWork::Resolve, duration, keys);
-        let first = rest(duration, 1000);
-        assert!(first > duration && rest(duration, 1000) == 2 * first);
-        assert!(rest(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");
-        assert_eq!(rest(1000 * duration, 1_000_000), MAX_DELAY);
+        let mut pause = |duration, keys| control.pause_after(now, BulkWork::Resolve, duration, keys);
+        let first = pause(duration, 1000);
+        assert!(first > duration && pause(duration, 1000) == 2 * first);
+        assert!(pause(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");
+        assert_eq!(pause(1000 * duration, 1_000_000), MAX_DELAY);
     }
 
     #[test]
     fn writes_queue_behind_each_other_up_to_a_bound() {
         let mut control = FlowControl::default();
         let now = Instant::default();
-        let delays = [0; 3].map(|_| control.delay_large(now, MIB, 100, log(1, 1)));
+        let delays = [0; 3].map(|_| control.large_write_delay(now, MIB, 100, log(1, 1)));
         assert_eq!(delays, [Duration::from_millis(250), MAX_DELAY, MAX_DELAY]);
-        assert!(control.delay_small(now, 1000, 100) < Duration::from_millis(1));
+        assert!(control.small_write_delay(now, 1000, 100) < Duration::from_millis(1));
     }
 }

@@ -29,13 +29,13 @@ use crate::Clock;
 const PAUSE_PER_BATCH: u32 = 2;
 /// After a batch has run this long, other jobs may run their batches concurrently. So a job that is stuck on an
 /// unavailable region does not block the others.
-const MAX_TURN: Duration = Duration::from_millis(500);
+const MAX_EXCLUSIVE_BATCH_TIME: Duration = Duration::from_millis(500);
 /// The shortest pause that timers support. Shorter pauses are added up until they reach this length.
-const LEAST_PAUSE: Duration = Duration::from_millis(2);
+const MIN_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a failed batch is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// The number of ended jobs that are remembered.
-const HISTORY: usize = 100;
+const MAX_FINISHED_JOBS: usize = 100;
 
 /// The jobs of one node.
 pub struct JobScheduler {
@@ -122,7 +122,7 @@ impl Job {
         // Sit out the rest of the pause after the previous batch. One that is too short for a timer is carried over.
         let (due_pause, pause_start) = *permit;
         let mut pause = due_pause.saturating_sub(clock.now().since(pause_start));
-        if pause >= LEAST_PAUSE {
+        if pause >= MIN_PAUSE {
             clock.sleep(std::mem::take(&mut pause)).await;
         }
 
@@ -132,12 +132,12 @@ impl Job {
         });
         let started_at = clock.now();
         let work = pin!(work);
-        let timeout = clock.sleep(MAX_TURN);
+        let timeout = clock.sleep(MAX_EXCLUSIVE_BATCH_TIME);
         let outcome = select(work, timeout).await;
 
         // A batch that is still running gives up the gate too, and goes on beside the next ones.
         let now = clock.now();
-        *permit = (pause + now.since(started_at).min(MAX_TURN) * PAUSE_PER_BATCH, now);
+        *permit = (pause + now.since(started_at).min(MAX_EXCLUSIVE_BATCH_TIME) * PAUSE_PER_BATCH, now);
         drop(permit);
 
         match outcome {
@@ -205,7 +205,7 @@ impl Drop for Job {
         }
         status.finished_us = self.scheduler.clock.wall_us();
 
-        if table.finished_jobs.len() == HISTORY {
+        if table.finished_jobs.len() == MAX_FINISHED_JOBS {
             table.finished_jobs.pop_front();
         }
         table.finished_jobs.push_back(status);
@@ -298,7 +298,7 @@ mod tests {
     fn the_history_tells_outcomes_and_is_bounded() {
         let scheduler = JobScheduler::new(Arc::<ManualClock>::default());
         let start = || scheduler.start(JobKind::OldLocks, Bytes::new(), 0);
-        for _ in 0..=HISTORY {
+        for _ in 0..=MAX_FINISHED_JOBS {
             start().succeed();
         }
         assert!(start().end(Err::<(), _>("no quorum")).is_err());
@@ -308,7 +308,7 @@ mod tests {
         drop(repeating.retry_after("no leader"));
 
         let jobs = scheduler.list();
-        let last = Vec::from_iter(jobs[HISTORY - 3..].iter().map(|job| (job.state(), &*job.last_error)));
+        let last = Vec::from_iter(jobs[MAX_FINISHED_JOBS - 3..].iter().map(|job| (job.state(), &*job.last_error)));
         use proto::wire::JobState::*;
         assert_eq!(last, [(Succeeded, ""), (Failed, "no quorum"), (Failed, ""), (Retrying, "no leader")]);
     }

@@ -32,7 +32,7 @@ use crate::latch;
 
 /// The number of slots that keys are hashed into, a power of two. It far exceeds the number of reads that a store
 /// serves during one commit, so collisions are rare.
-const SLOTS: usize = 1 << 14;
+const KEY_HASH_SLOTS: usize = 1 << 14;
 
 /// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.
 pub(crate) struct NewestReadTracker {
@@ -46,7 +46,7 @@ pub(crate) struct NewestReadTracker {
 
 impl Default for NewestReadTracker {
     fn default() -> Self {
-        let last_read_by_hash = (0..SLOTS).map(|_| AtomicU64::new(0)).collect();
+        let last_read_by_hash = (0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect();
         NewestReadTracker { process_id: AtomicU64::new(0), count: AtomicU64::new(0), last_read_by_hash }
     }
 }
@@ -87,7 +87,7 @@ impl NewestReadTracker {
     }
 
     fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
-        &self.last_read_by_hash[latch::hash(key) as usize & (SLOTS - 1)]
+        &self.last_read_by_hash[latch::hash(key) as usize & (KEY_HASH_SLOTS - 1)]
     }
 }
 

@@ -28,8 +28,8 @@ pub struct Block {
 }
 
 /// The sources of a [`Slice`].
-const BLOCK: usize = 0;
-const DELTA: usize = 1;
+const SOURCE_BLOCK: usize = 0;
+const SOURCE_DELTA: usize = 1;
 
 impl Block {
     /// Builds a column block from the first rows of `range`. Also returns the keys for which the block may be outdated,
@@ -78,7 +78,7 @@ impl Block {
     /// large as new rows are merged into it.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
-        (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * MAX_BLOCK_BYTES
+        (limits.min_block_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * MAX_BLOCK_BYTES
     }
 
     /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. The
@@ -100,7 +100,7 @@ impl Block {
             self.slices(part, delta)
         };
         if self.rules_out(intervals) {
-            slices.retain(|(source, _)| *source == DELTA);
+            slices.retain(|(source, _)| *source == SOURCE_DELTA);
         }
 
         let chunk = self.assemble(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
@@ -123,7 +123,7 @@ impl Block {
         let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
-            if *source == BLOCK {
+            if *source == SOURCE_BLOCK {
                 for row in rows.clone() {
                     keys.push_suffix(self.keys.suffix(row));
                 }
@@ -162,14 +162,14 @@ impl Block {
             next_delta_row = delta_rows.end;
             if part.contains(key) {
                 let replaced_rows = self.keys.find_from(next_block_row, key);
-                push(BLOCK, next_block_row..replaced_rows.start);
-                push(DELTA, delta_rows);
+                push(SOURCE_BLOCK, next_block_row..replaced_rows.start);
+                push(SOURCE_DELTA, delta_rows);
                 next_block_row = replaced_rows.end;
             }
         }
 
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
-        push(BLOCK, next_block_row..end);
+        push(SOURCE_BLOCK, next_block_row..end);
         slices
     }
 
@@ -181,7 +181,7 @@ impl Block {
         slices: &[Slice],
     ) -> Result<ScanChunk, String> {
         let block_rows = scan.project(&self.columns, &self.spec, spec)?;
-        if slices == [(BLOCK, 0..self.keys.len())] {
+        if slices == [(SOURCE_BLOCK, 0..self.keys.len())] {
             return Ok(block_rows);
         }
 

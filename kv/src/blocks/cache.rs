@@ -19,9 +19,9 @@ use crate::{codec, mvcc::lock};
 
 /// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own
 /// blocks before their next use.
-const PROTECTED_FOR: Duration = Duration::from_secs(30);
+const EVICTION_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// A block counts as in use for this long after a query has scanned it.
-const IN_USE_FOR: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
@@ -61,11 +61,11 @@ pub struct BlockCache {
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
     /// The part of the memory limit that the graphs of vector indexes use.
-    lent_bytes: usize,
+    bytes_lent_to_graphs: usize,
     /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
     /// many.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
-    last_watch: u64,
+    last_watch_id: u64,
 }
 
 fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
@@ -93,13 +93,13 @@ impl BlockCache {
     }
 
     fn capacity_bytes(&self) -> usize {
-        self.limits.memory_bytes.saturating_sub(self.lent_bytes)
+        self.limits.memory_bytes.saturating_sub(self.bytes_lent_to_graphs)
     }
 
     /// Leaves `bytes` of the memory limit to the graphs of vector indexes. Evicts the least recently used blocks until
     /// the others fit into the rest.
     pub fn lend(&mut self, bytes: usize) {
-        self.lent_bytes = bytes;
+        self.bytes_lent_to_graphs = bytes;
         while self.bytes > self.capacity_bytes() {
             let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
             let Some(start) = oldest.map(|(start, _)| start.clone()) else { break };
@@ -112,9 +112,9 @@ impl BlockCache {
     /// it.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched_range = self.entry_containing(&range.start).map_or(range, |entry| &entry.block.range).clone();
-        self.last_watch += 1;
-        self.watches.insert(self.last_watch, (watched_range, Vec::new()));
-        self.last_watch
+        self.last_watch_id += 1;
+        self.watches.insert(self.last_watch_id, (watched_range, Vec::new()));
+        self.last_watch_id
     }
 
     /// Stops collecting written keys for the scan that started `watch`.
@@ -286,7 +286,9 @@ impl BlockCache {
         let entries = blocks.iter().filter_map(|block| self.entries.get(&block.range.start));
         let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty() && entry.delta.rows.is_empty());
         entries
-            .filter(|entry| is_unchanged || entry.last_scan.is_some_and(|last_scan| now.since(last_scan) < IN_USE_FOR))
+            .filter(|entry| {
+                is_unchanged || entry.last_scan.is_some_and(|last_scan| now.since(last_scan) < IDLE_TIMEOUT)
+            })
             .map(|entry| Arc::clone(&entry.block))
             .collect()
     }
@@ -308,7 +310,8 @@ impl BlockCache {
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         let fits = |cache: &Self| cache.bytes + bytes <= cache.capacity_bytes();
         if !fits(self) {
-            let idle_blocks = self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= PROTECTED_FOR);
+            let idle_blocks =
+                self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= EVICTION_GRACE_PERIOD);
             let mut idle_blocks =
                 BTreeSet::from_iter(idle_blocks.map(|(start, entry)| (entry.last_used, start.clone())));
             while !fits(self)

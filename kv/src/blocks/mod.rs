@@ -66,7 +66,7 @@ pub struct BlockLimits {
 
 impl BlockLimits {
     /// The minimum number of rows in a cached block. For fewer rows, the row store is about as fast.
-    fn least_rows(self) -> usize {
+    fn min_block_rows(self) -> usize {
         self.rows / 64
     }
     /// Returns the number of rows above which a delta layer is merged into its block. A merge encodes the whole block

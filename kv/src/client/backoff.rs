@@ -41,17 +41,17 @@ pub(crate) struct Backoff {
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of an attempt that follows `unanswered_attempts` others.
-pub(crate) fn timeout_after(unanswered_attempts: u32) -> Duration {
+pub(crate) fn attempt_timeout_after(unanswered_attempts: u32) -> Duration {
     FIRST_ATTEMPT_TIMEOUT * (1 << unanswered_attempts.min(5))
 }
 
 /// A write with at least this many keys counts as large.
-pub(crate) const MANY_KEYS: usize = 512;
+pub(crate) const LARGE_WRITE_KEYS: usize = 512;
 
 /// Returns the timeout for a write of `keys` keys. Retrying a large write early only adds to the load that made it
 /// slow.
 pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
-    if keys >= MANY_KEYS { usual.max(timeout_after(2)) } else { usual }
+    if keys >= LARGE_WRITE_KEYS { usual.max(attempt_timeout_after(2)) } else { usual }
 }
 
 impl Backoff {
@@ -64,7 +64,7 @@ impl Backoff {
 
     /// Returns the timeout of the next attempt.
     pub(crate) fn attempt_timeout(&self) -> Duration {
-        timeout_after(self.unanswered_attempts)
+        attempt_timeout_after(self.unanswered_attempts)
     }
 
     /// Returns the number of unanswered attempts.
@@ -85,7 +85,7 @@ impl Backoff {
     }
 
     /// Returns the pause before retry number `count`, which starts at 1.
-    pub(crate) fn nth(self, count: u32, jitter: &Jitter) -> Duration {
+    pub(crate) fn pause_before_retry(self, count: u32, jitter: &Jitter) -> Duration {
         let doublings = count.saturating_sub(1).min(16);
         jitter.randomize(self.next_pause.saturating_mul(1 << doublings).min(self.max))
     }

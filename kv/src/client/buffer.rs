@@ -35,11 +35,11 @@ const MAX_WRITES: usize = 1_000_000;
 const WRITE_OVERHEAD: usize = 128;
 
 /// The generation (write sequence number) to read at in order to see all of the transaction's writes.
-pub(crate) const NEWEST: u64 = u64::MAX;
+pub(crate) const NEWEST_GENERATION: u64 = u64::MAX;
 
 /// A placeholder for `Mutation::seen_ts` (the timestamp of the write conflict check) in writes of index entries; see
 /// `Txn::put_covered`. `set_covered_check_ts` fills in a real timestamp before the writes are sent.
-const COVERED: u64 = u64::MAX - 1;
+const COVERED_SEEN_TS: u64 = u64::MAX - 1;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ struct BufferedWrite {
     write: Write,
     /// The key's overwritten writes that running statements still read, with their generations, oldest first.
     older_versions: Vec<(u64, Write)>,
-    lineage: Option<Box<RowMoveHistory>>,
+    move_history: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
     /// [`Buffer::set_covered`].
     is_covered: bool,
@@ -145,26 +145,26 @@ enum RowRemoval {
 
 impl BufferedWrite {
     fn seen_ts(&self) -> u64 {
-        if self.is_covered { COVERED } else { 0 }
+        if self.is_covered { COVERED_SEEN_TS } else { 0 }
     }
 
     fn row_removal(&self) -> Option<(RowRemoval, u64)> {
-        self.lineage.as_ref()?.removal
+        self.move_history.as_ref()?.removal
     }
 
     fn origin(&self) -> Option<&Bytes> {
-        self.lineage.as_ref()?.origin.as_ref()
+        self.move_history.as_ref()?.origin.as_ref()
     }
 
     /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
-    fn lineage_after(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
+    fn move_history_after(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
-        let lineage = RowMoveHistory {
+        let move_history = RowMoveHistory {
             removal: self.row_removal().or(replaced),
             origin: self.origin().filter(|_| has_row).cloned(),
         };
-        (lineage != RowMoveHistory::default()).then(|| Box::new(lineage))
+        (move_history != RowMoveHistory::default()).then(|| Box::new(move_history))
     }
 
     /// Returns the key's newest write whose generation (sequence number) is at most `generation`, and that write's
@@ -291,10 +291,10 @@ impl Buffer {
     }
 
     /// Returns the buffer's approximate memory use, in bytes.
-    pub(crate) fn weight(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let overhead = WRITE_OVERHEAD * (self.writes.len() + self.undo.len());
         let bytes = self.bytes + self.undo_bytes;
-        bytes + overhead + self.histories.weight(bytes)
+        bytes + overhead + self.histories.memory_bytes(bytes)
     }
 
     /// Appends `entry` to the write history of `key`, in the current generation.
@@ -406,13 +406,13 @@ impl Buffer {
         // A committed row starts its moves at this key. A row that has moved here before keeps its first key as origin.
         let old = self.writes.get(&key);
         let is_stored_row =
-            old.is_none_or(|old| old.lineage.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
+            old.is_none_or(|old| old.move_history.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
         let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(BufferedWrite::origin).cloned() };
 
         self.delete(key.clone())?;
         if is_stored_row && let Some(buffered) = self.writes.get_mut(&key) {
             let removal = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
-            buffered.lineage.get_or_insert_default().removal = Some((removal, buffered.generation));
+            buffered.move_history.get_or_insert_default().removal = Some((removal, buffered.generation));
         }
 
         // The write under the new key takes the origin from there.
@@ -467,11 +467,11 @@ impl Buffer {
         }
 
         // A write that completes a move records which key its row has come from.
-        let mut lineage = old.filter(|_| !is_covered).and_then(|old| old.lineage_after(&write));
+        let mut move_history = old.filter(|_| !is_covered).and_then(|old| old.move_history_after(&write));
         if matches!(write, Write::Put(_) | Write::Insert(_))
             && let Some((origin, _)) = self.pending_moves.remove(entry.key())
         {
-            lineage.get_or_insert_default().origin = Some(origin);
+            move_history.get_or_insert_default().origin = Some(origin);
         }
 
         // Running statements still read the overwritten values.
@@ -479,7 +479,7 @@ impl Buffer {
             Some(old) => old.versions_visible_to(&self.statement_marks.live_generations()),
             None => Vec::new(),
         };
-        let new = BufferedWrite { generation: self.marks.next(), write, older_versions, lineage, is_covered };
+        let new = BufferedWrite { generation: self.marks.next(), write, older_versions, move_history, is_covered };
         self.bytes += key_bytes + new.bytes();
 
         // The undo log is only kept while a savepoint is held.
@@ -590,7 +590,7 @@ impl Buffer {
 /// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `set_covered`). Only
 /// versions committed after `ts` conflict with these mutations.
 pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
-    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED) {
+    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED_SEEN_TS) {
         mutation.seen_ts = ts.0;
     }
 }
@@ -620,12 +620,12 @@ mod tests {
         buffer.insert(b("a"), b("1")).unwrap();
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
-        assert_eq!((buffer.lookup(b"a", NEWEST), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
+        assert_eq!((buffer.lookup(b"a", NEWEST_GENERATION), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
 
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
         assert_eq!(
-            (buffer.lookup(b"b", NEWEST), buffer.lookup(b"c", NEWEST)),
+            (buffer.lookup(b"b", NEWEST_GENERATION), buffer.lookup(b"c", NEWEST_GENERATION)),
             (BufferLookup::Gone, BufferLookup::Unknown)
         );
 

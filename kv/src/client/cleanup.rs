@@ -43,14 +43,14 @@ impl<F> LockScan<F> {
             remaining_range,
             request,
             must_resolve,
-            lock_wait: LockResolveState::on_range(),
+            lock_wait: LockResolveState::for_range(),
             bypassed_txns: Vec::new(),
         }
     }
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
     fn move_to(&mut self, key: Bytes) -> bool {
-        let has_more = !hibernated_regions::is_beyond(&key, &self.remaining_range);
+        let has_more = !hibernated_regions::is_at_or_past_end(&key, &self.remaining_range);
         self.remaining_range.start = key;
         has_more
     }
@@ -103,7 +103,7 @@ impl Client {
             for _ in 0..PAGES_PER_HIBERNATION_CHECK {
                 // Skip the hibernating regions at the scan's position, so that they are not woken.
                 let has_more =
-                    match hibernated_regions::end_of_adjoining(&lock_free_ranges, &scan.remaining_range.start) {
+                    match hibernated_regions::contiguous_end_key(&lock_free_ranges, &scan.remaining_range.start) {
                         Some(end) => scan.move_to(end),
                         None => true,
                     };
@@ -163,7 +163,7 @@ impl Client {
 
         let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
-            if safe_point != Timestamp::ZERO && self.pass_prepared(lock, safe_point, self.deadline()).await? {
+            if safe_point != Timestamp::ZERO && self.push_if_prepared(lock, safe_point, self.deadline()).await? {
                 scan.bypassed_txns.push(lock.start_ts);
             } else {
                 self.resolve_or_wait(lock, &mut scan.lock_wait, self.deadline()).await?;
@@ -184,7 +184,7 @@ impl Client {
             loop {
                 let delete = async { self.call_clipped(&rest, false, ReadSource::Leader, self.deadline(), body).await };
                 match job.batch(delete).await {
-                    Ok((part, _)) if hibernated_regions::is_beyond(&part.end, range) => return,
+                    Ok((part, _)) if hibernated_regions::is_at_or_past_end(&part.end, range) => return,
                     Ok((part, _)) => rest.start = part.end,
                     Err(error) => job.retry_after(error).await,
                 }

@@ -21,8 +21,8 @@ use raftstore::Instant;
 use super::{
     Client,
     active_timestamps::TimestampGuard,
-    backoff::{Backoff, timeout_after},
-    locks::resolver::{SWEEP, TxnOutcome},
+    backoff::{Backoff, attempt_timeout_after},
+    locks::resolver::{RESOLVE_BATCH_LOCKS, TxnOutcome},
     read::{unexpected_key_error, wrong_answer},
     route::Deadline,
 };
@@ -36,10 +36,10 @@ use crate::{
 };
 
 /// How long a step uses a cached list of stores. The regions of a store that it misses are read one by one.
-const STORES_RECENT: Duration = Duration::from_secs(2);
+const STORE_LIST_MAX_AGE: Duration = Duration::from_secs(2);
 /// How long a step reads region by region before it asks all stores again. After a failover, most regions have their
 /// new leaders once the first has.
-const BROADCAST_AGAIN_AFTER: Duration = Duration::from_millis(250);
+const REBROADCAST_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of blocking transactions that one round asks about.
 const MAX_TRANSACTIONS: usize = 32;
 /// Maximum number of regions in which one round resolves the locks of a transaction.
@@ -52,7 +52,7 @@ pub struct ChangeScan {
     step: Option<Box<FeedStep>>,
     /// The running round, which hands the step back.
     round: Option<oneshot::Receiver<FinishedRound>>,
-    _in_use: Option<TimestampGuard>,
+    _ts_guard: Option<TimestampGuard>,
 }
 
 /// A step after one of its rounds, with that round's outcome.
@@ -67,7 +67,7 @@ struct FeedStep {
     /// Whether the last round has completed some keys.
     has_advanced: bool,
     /// When all stores were last asked, if they had no more to give.
-    exhausted_at: Option<Instant>,
+    stores_exhausted_at: Option<Instant>,
     backoff: Backoff,
 }
 
@@ -85,11 +85,11 @@ impl Client {
             query: FeedQuery { ranges, since, until, old_values, bypassed_txns: Vec::new() },
             changes: Vec::new(),
             has_advanced: false,
-            exhausted_at: None,
+            stores_exhausted_at: None,
             backoff: Backoff::LOCK,
         };
-        let in_use = (since != Timestamp::ZERO).then(|| self.inner.in_use.begin(since));
-        ChangeScan { client: self.clone(), step: Some(Box::new(step)), round: None, _in_use: in_use }
+        let in_use = (since != Timestamp::ZERO).then(|| self.inner.active_timestamps.begin(since));
+        ChangeScan { client: self.clone(), step: Some(Box::new(step)), round: None, _ts_guard: in_use }
     }
 
     /// Sends a request for all regions that `store` leads. The result is `None` if the store does not answer.
@@ -98,7 +98,8 @@ impl Client {
         store: StoreId,
         request: FeedRequest,
     ) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
-        let header = RequestHeader { deadline_ms: timeout_after(0).as_millis() as u64, ..RequestHeader::default() };
+        let header =
+            RequestHeader { deadline_ms: attempt_timeout_after(0).as_millis() as u64, ..RequestHeader::default() };
         let rpc = self.inner.rpc.clone();
         let body = Some(Body::Feed(request));
         Box::pin(async move {
@@ -125,7 +126,7 @@ impl Client {
 
         let mut requests = Vec::new();
         for lock in locks.iter().take(MAX_RESOLVED_REGIONS) {
-            requests.push(self.resolve(lock, commit_ts, SWEEP, deadline).boxed());
+            requests.push(self.resolve(lock, commit_ts, RESOLVE_BATCH_LOCKS, deadline).boxed());
         }
         try_join_all(requests).await.map(|_| outcome)
     }
@@ -174,18 +175,20 @@ impl ChangeScan {
             // The send fails if the scan was dropped.
             let _ = sender.send((step, outcome));
         };
-        self.client.inner.spawn.spawn_bulk(task.boxed());
+        self.client.inner.spawner.spawn_bulk(task.boxed());
     }
 }
 
 impl FeedStep {
     async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
         self.has_advanced = false;
-        self.check_until().await?;
+        self.check_until_not_in_future().await?;
 
         let now = self.client.inner.clock.now();
         let mut round = Round::default();
-        let broadcasts = self.exhausted_at.is_none_or(|exhausted_at| now.since(exhausted_at) >= BROADCAST_AGAIN_AFTER);
+        let broadcasts = self
+            .stores_exhausted_at
+            .is_none_or(|stores_exhausted_at| now.since(stores_exhausted_at) >= REBROADCAST_INTERVAL);
         let outcome = if broadcasts {
             self.read_from_stores(&mut round).await
         } else {
@@ -197,7 +200,7 @@ impl FeedStep {
 
         if broadcasts {
             let has_more = round.has_more && (round.has_advanced || !round.locks.is_empty());
-            self.exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
+            self.stores_exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
         }
 
         let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
@@ -213,7 +216,7 @@ impl FeedStep {
     }
 
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
-    async fn check_until(&self) -> Result<(), Error> {
+    async fn check_until_not_in_future(&self) -> Result<(), Error> {
         let until = self.query.until;
         let recent = self.client.inner.recent_ts.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
@@ -225,7 +228,7 @@ impl FeedStep {
 
     /// Asks all stores, and waits until each pending key has a leader's answer, or all stores have answered.
     async fn read_from_stores(&mut self, round: &mut Round) -> Result<(), Error> {
-        let mut stores = self.client.cached_store_ids(STORES_RECENT).await?;
+        let mut stores = self.client.cached_store_ids(STORE_LIST_MAX_AGE).await?;
         // This node's own store reads within the call, so the other requests must be sent first.
         let local = self.client.local_store();
         stores.sort_by_key(|store| Some(*store) == local);
@@ -248,7 +251,7 @@ impl FeedStep {
 
         // The remaining stores get their requests all the same, which keeps their indexes ready for a failover.
         if !calls.is_empty() {
-            self.client.inner.spawn.spawn_bulk(Box::pin(async move { while calls.next().await.is_some() {} }));
+            self.client.inner.spawner.spawn_bulk(Box::pin(async move { while calls.next().await.is_some() {} }));
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long table lock requests use a cached list of stores. A request may miss a node that has just joined, but the
 /// list expires before the request is retried.
-const STORES_RECENT: Duration = Duration::from_millis(150);
+const STORE_LIST_MAX_AGE: Duration = Duration::from_millis(150);
 
 fn into_gateway_responses(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
     let answer = |(_, answer)| match answer {
@@ -65,7 +65,7 @@ impl Client {
     /// Sends a table lock request to all gateways, using a briefly cached list of stores. A node that has just joined
     /// may be missed, and is then treated like one that is down.
     async fn broadcast_to_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        let stores = self.cached_store_ids(STORES_RECENT).await?;
+        let stores = self.cached_store_ids(STORE_LIST_MAX_AGE).await?;
         let request = kv_request::Body::Gateway(GatewayRequest { body: Some(body) });
         into_gateway_responses(self.send_to_stores(stores, request).await)
     }

@@ -49,7 +49,7 @@ fn confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
 
 /// Finds the range that contains `key` in the sorted `ranges`, and extends it over all adjoining ones. Returns the end
 /// key of the result (empty means unbounded), or `None` if no range contains `key`.
-pub(super) fn end_of_adjoining(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
+pub(super) fn contiguous_end_key(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     let mut index = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
     if !ranges[index].contains(key) {
         return None;
@@ -62,7 +62,7 @@ pub(super) fn end_of_adjoining(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes
 }
 
 /// Returns whether `key` is at or past the end of `range`. The empty key means the end of the key space.
-pub(super) fn is_beyond(key: &Bytes, range: &KeyRange) -> bool {
+pub(super) fn is_at_or_past_end(key: &Bytes, range: &KeyRange) -> bool {
     key.is_empty() || (!range.end.is_empty() && *key >= range.end)
 }
 
@@ -108,13 +108,13 @@ mod tests {
     #[test]
     fn ranges_are_walked_over_as_far_as_they_follow_each_other() {
         let ranges = [range("b", "c"), range("c", "e"), range("f", "")];
-        let behind = |key: &'static str| end_of_adjoining(&ranges, &Bytes::from_static(key.as_bytes()));
+        let behind = |key: &'static str| contiguous_end_key(&ranges, &Bytes::from_static(key.as_bytes()));
         assert_eq!(behind("a"), None);
         assert_eq!(behind("b"), Some("e".into()));
         assert_eq!(behind("d"), Some("e".into()));
         assert_eq!(behind("e"), None);
         assert_eq!(behind("z"), Some(Bytes::new()));
-        assert!(is_beyond(&Bytes::new(), &range("a", "b")) && is_beyond(&"b".into(), &range("a", "b")));
-        assert!(!is_beyond(&"z".into(), &range("a", "")));
+        assert!(is_at_or_past_end(&Bytes::new(), &range("a", "b")) && is_at_or_past_end(&"b".into(), &range("a", "b")));
+        assert!(!is_at_or_past_end(&"z".into(), &range("a", "")));
     }
 }

@@ -20,17 +20,17 @@ use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
 /// Maximum number of concurrent load requests. With two, the leader builds one SST file while the replicas ingest
 /// another.
-const MAX_PARALLEL: usize = 2;
+const MAX_PARALLEL_REQUESTS: usize = 2;
 /// Maximum bytes of rows in one load request. The SST file built from them then fits into a Raft proposal uncompressed.
 const REQUEST_BYTES: usize = 6 << 20;
 /// The pause between two requests that ask whether a graph of a vector index is built.
-const GRAPH_POLL: Duration = Duration::from_millis(20);
+const GRAPH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Txn {
     /// Bulk-loads `run` at this transaction's snapshot `ts`, so that the transaction can read the rows at once; see
     /// [`Client::load`]. From then on it reads only from leaders: a follower may already serve `ts` without the rows.
     pub async fn load_at(&self, ts: Timestamp, run: SortedRun) -> Result<(), Error> {
-        self.inner.state.lock().has_loaded = true;
+        self.inner.state.lock().has_bulk_loaded = true;
         self.inner.client.load(ts, run, false).await
     }
 }
@@ -54,18 +54,18 @@ impl Client {
             requests.push(self.load_part(ts, part, distinct).boxed());
             run = rest;
         }
-        stream::iter(requests).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL_REQUESTS).try_collect::<()>().await
     }
 
     /// Runs [`SortedRunBuilder::sort`] in a background task.
     pub fn sort_in_background(&self, rows: SortedRunBuilder) -> BoxFuture<'static, Result<SortedRun, Error>> {
-        self.in_background(async move { rows.sort() })
+        self.run_in_background(async move { rows.sort() })
     }
 
     /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
     pub fn load_in_background(&self, rows: SortedRunBuilder, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
-        self.in_background(async move {
+        self.run_in_background(async move {
             let run = rows.sort()?;
             // Fetch and discard one timestamp, so that the load is newer than all earlier commits. A 1PC chooses its
             // own commit timestamp, which can be one above the last that PD has issued.
@@ -83,7 +83,7 @@ impl Client {
         pushdown: Bytes,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
-        self.in_background(async move {
+        self.run_in_background(async move {
             let reader = client.begin().await?;
             let pushdown = Some(pushdown);
             let mut scan = reader.scan(ScanOptions { range, pushdown, keys_only: true, ..ScanOptions::default() });
@@ -106,7 +106,7 @@ impl Client {
             let part = Some((&range).into());
             let pushdown = pushdown.clone();
             let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
-            let page = self.scan_on(store, region, scan).await?;
+            let page = self.scan_on_store(store, region, scan).await?;
             if !page.more {
                 return Ok(());
             }
@@ -124,7 +124,7 @@ impl Client {
             if !scan.nearest(search).start_graph_builds().await? {
                 return Ok(());
             }
-            self.inner.clock.sleep(GRAPH_POLL).await;
+            self.inner.clock.sleep(GRAPH_POLL_INTERVAL).await;
         }
     }
 
@@ -138,14 +138,19 @@ impl Client {
     ) -> Result<(), Error> {
         let nearest = Some(Box::new(NearestSearch { index, ..NearestSearch::default() }));
         let scan = ScanRequest { range: Some((&range).into()), nearest, ..ScanRequest::default() };
-        while self.scan_on(store, region, scan.clone()).await?.rows > 0 {
-            self.inner.clock.sleep(GRAPH_POLL).await;
+        while self.scan_on_store(store, region, scan.clone()).await?.rows > 0 {
+            self.inner.clock.sleep(GRAPH_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Sends a scan request to the replica of `region` on `store`.
-    async fn scan_on(&self, store: StoreId, region: &Arc<Region>, scan: ScanRequest) -> Result<ScanResponse, Error> {
+    async fn scan_on_store(
+        &self,
+        store: StoreId,
+        region: &Arc<Region>,
+        scan: ScanRequest,
+    ) -> Result<ScanResponse, Error> {
         let mut backoff = Backoff::ROUTING;
         let deadline = self.deadline();
         let route = Route { region: Arc::clone(region), store, known_leader: false };
@@ -167,12 +172,12 @@ impl Client {
         }
     }
 
-    fn in_background<T: Send + 'static>(
+    fn run_in_background<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, Error>> {
         let (sender, receiver) = oneshot::channel();
-        self.inner.spawn.spawn_bulk(work.map(|result| drop(sender.send(result))).boxed());
+        self.inner.spawner.spawn_bulk(work.map(|result| drop(sender.send(result))).boxed());
         receiver
             .map(|result| result.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into()))))
             .boxed()
@@ -182,7 +187,7 @@ impl Client {
     async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         let mut deadline = self.deadline();
-        let mut lock_wait = LockResolveState::on_keys();
+        let mut lock_wait = LockResolveState::for_keys();
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
             let (region_rows, rest) = run.split(|key, _| route.region.range.contains(key));

@@ -111,8 +111,8 @@ impl ClientConfig {
     /// Returns the lock TTL for a transaction with `keys` keys. It is longer for a large transaction, whose heartbeats
     /// queue behind its own writes, and which has more work to lose.
     fn lock_ttl_for(&self, keys: usize) -> Duration {
-        const KEYS_FOR_A_TTL: usize = 500;
-        self.lock_ttl * (keys / KEYS_FOR_A_TTL).clamp(1, 5) as u32
+        const KEYS_PER_LOCK_TTL: usize = 500;
+        self.lock_ttl * (keys / KEYS_PER_LOCK_TTL).clamp(1, 5) as u32
     }
 }
 
@@ -160,11 +160,11 @@ struct Inner {
     rpc: Arc<dyn Rpc>,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
-    spawn: Arc<dyn Spawn>,
+    spawner: Arc<dyn Spawn>,
     regions: RwLock<RegionMap>,
     jitter: Jitter,
     lock_heartbeat: LockHeartbeat,
-    in_use: Arc<ActiveTimestamps>,
+    active_timestamps: Arc<ActiveTimestamps>,
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent_ts: Mutex<(Timestamp, Instant)>,
@@ -189,8 +189,8 @@ pub struct RegionRoute {
 
 impl Client {
     /// Creates a client with the default settings.
-    pub fn new(rpc: Arc<dyn Rpc>, pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
-        Self::with_config(rpc, pd, clock, spawn, ClientConfig::default())
+    pub fn new(rpc: Arc<dyn Rpc>, pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawner: Arc<dyn Spawn>) -> Self {
+        Self::with_config(rpc, pd, clock, spawner, ClientConfig::default())
     }
 
     /// Creates a client with the given settings. `rpc` fills in the cluster id of the request header.
@@ -198,7 +198,7 @@ impl Client {
         rpc: Arc<dyn Rpc>,
         pd: Arc<dyn Pd>,
         clock: Arc<dyn Clock>,
-        spawn: Arc<dyn Spawn>,
+        spawner: Arc<dyn Spawn>,
         config: ClientConfig,
     ) -> Self {
         let inner = Inner {
@@ -206,11 +206,11 @@ impl Client {
             rpc,
             pd,
             clock,
-            spawn,
+            spawner,
             regions: RwLock::default(),
             jitter: Jitter::new(config.seed),
             lock_heartbeat: LockHeartbeat::default(),
-            in_use: Arc::default(),
+            active_timestamps: Arc::default(),
             conflicts: Arc::default(),
             recent_ts: Mutex::default(),
             store_reports: StoreReports::default(),
@@ -236,8 +236,8 @@ impl Client {
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
         // The counts come first: all reads that they include are then older than the start timestamp.
-        let known_reads = self.store_read_counts();
-        Ok(Txn::new(self.clone(), self.timestamp().await?, known_reads))
+        let known_read_counts = self.store_read_counts();
+        Ok(Txn::new(self.clone(), self.timestamp().await?, known_read_counts))
     }
 
     /// Begins a transaction without waiting for PD, by using a prefetched start timestamp ([`Pd::spare_timestamp`]).
@@ -329,7 +329,7 @@ impl Client {
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
     pub fn oldest_snapshot(&self) -> Option<Timestamp> {
-        self.inner.in_use.oldest().filter(|_| !self.has_planted_bug(Planted::GcUnderReader))
+        self.inner.active_timestamps.oldest().filter(|_| !self.has_planted_bug(Planted::GcUnderReader))
     }
 
     /// The scheduler of this node's background work.

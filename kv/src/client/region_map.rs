@@ -52,10 +52,10 @@ struct Entry {
     /// The term in which `leader` was learnt. Hints from older terms are ignored.
     term: Term,
     /// Which voter to guess next while no leader is known.
-    guess: usize,
-    /// Consecutive attempts that found no leader. After `ROUNDS_BEFORE_LOOKUP` rounds over the peers, the entry is
+    next_voter_index: usize,
+    /// Consecutive attempts that found no leader. After `ROUNDS_BEFORE_PD_LOOKUP` rounds over the peers, the entry is
     /// dropped and PD is asked.
-    misses: usize,
+    leader_misses: usize,
     /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
     unresponsive_store: Option<UnresponsiveStore>,
 }
@@ -70,7 +70,7 @@ impl Entry {
     fn route(&self) -> Option<Route> {
         let (store, known_leader) = match self.leader {
             Some(store) => (store, true),
-            None => (self.candidates().nth(self.guess % self.candidates().count().max(1))?, false),
+            None => (self.candidates().nth(self.next_voter_index % self.candidates().count().max(1))?, false),
         };
         Some(Route { region: self.region.clone(), store, known_leader })
     }
@@ -89,7 +89,7 @@ impl Entry {
 const HINTS_TO_IGNORE: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
-const ROUNDS_BEFORE_LOOKUP: usize = 2;
+const ROUNDS_BEFORE_PD_LOOKUP: usize = 2;
 
 /// The cache of regions and their leaders.
 #[derive(Default)]
@@ -148,7 +148,8 @@ impl RegionMap {
             }
             // Keep the cached leader if the report names none, or one of an older term.
             if is_same_region && (leader.is_none() || old.term > term) {
-                leadership = (old.leader.filter(|&store| region.peer_on(store).is_some()), old.term, old.guess);
+                leadership =
+                    (old.leader.filter(|&store| region.peer_on(store).is_some()), old.term, old.next_voter_index);
             }
         }
 
@@ -158,9 +159,9 @@ impl RegionMap {
             unresponsive_store = old.filter(|old| old.region.id == region.id).and_then(|old| old.unresponsive_store);
         }
 
-        let (leader, term, guess) = leadership;
+        let (leader, term, next_voter_index) = leadership;
         let region = Arc::new(region);
-        let entry = Entry { region, leader, term, guess, misses: 0, unresponsive_store };
+        let entry = Entry { region, leader, term, next_voter_index, leader_misses: 0, unresponsive_store };
         self.by_start.insert(entry.region.range.start.clone(), entry);
     }
 
@@ -168,7 +169,7 @@ impl RegionMap {
     pub fn on_answer(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
             entry.leader = Some(route.store);
-            entry.misses = 0;
+            entry.leader_misses = 0;
             if entry.unresponsive_store.as_ref().is_some_and(|s| s.store == route.store) {
                 entry.unresponsive_store = None;
             }
@@ -277,14 +278,14 @@ impl RegionMap {
         }
 
         entry.leader = None;
-        entry.misses += 1;
+        entry.leader_misses += 1;
         let candidates: Vec<StoreId> = entry.candidates().collect();
         let position = candidates.iter().position(|&store| store == route.store);
-        let next = position.map_or(entry.guess, |position| position + 1);
-        entry.guess = next % candidates.len().max(1);
+        let next = position.map_or(entry.next_voter_index, |position| position + 1);
+        entry.next_voter_index = next % candidates.len().max(1);
 
         // The cached peers may be outdated. Without the entry, the next request asks PD.
-        if entry.misses >= ROUNDS_BEFORE_LOOKUP * entry.region.peers.len().max(1) {
+        if entry.leader_misses >= ROUNDS_BEFORE_PD_LOOKUP * entry.region.peers.len().max(1) {
             self.forget(route);
         }
     }

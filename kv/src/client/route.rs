@@ -17,7 +17,7 @@ use crate::{Error, Reply, RpcError};
 pub(crate) struct Deadline(pub(crate) Instant);
 
 /// No request is sent with less than this time left before the deadline: the response would come too late.
-const LEAST_REMAINING: Duration = Duration::from_millis(1);
+const MIN_TIME_BEFORE_DEADLINE: Duration = Duration::from_millis(1);
 
 /// The result of one attempt to send a request.
 // The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
@@ -48,7 +48,7 @@ impl Client {
     }
 
     pub(crate) fn is_past_deadline(&self, deadline: Deadline) -> bool {
-        self.remaining(deadline) < LEAST_REMAINING
+        self.remaining(deadline) < MIN_TIME_BEFORE_DEADLINE
     }
 
     /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would
@@ -186,7 +186,7 @@ impl Client {
         deadline: Deadline,
     ) -> AttemptOutcome {
         let remaining = self.remaining(deadline).min(timeout);
-        if remaining < LEAST_REMAINING {
+        if remaining < MIN_TIME_BEFORE_DEADLINE {
             return AttemptOutcome::Failed(Error::Unavailable(format!(
                 "no time left to ask region {}",
                 route.region.id
@@ -198,7 +198,7 @@ impl Client {
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {
-                    self.learn_from_answer(route, &mut reply);
+                    self.record_reply_metadata(route, &mut reply);
                     AttemptOutcome::Answer(reply)
                 }
                 Some(error) => self.on_region_error(route, error),
@@ -223,7 +223,7 @@ impl Client {
     }
 
     /// Records what a successful reply reports about its store and its region.
-    fn learn_from_answer(&self, route: &Route, reply: &mut Reply) {
+    fn record_reply_metadata(&self, route: &Route, reply: &mut Reply) {
         if let Some(newest_reads) = reply.response.newest_reads.take() {
             self.record_read_count(route.store, newest_reads);
         }
@@ -247,9 +247,9 @@ impl Client {
     }
 
     fn record_read_count(&self, store: StoreId, newest_reads: NewestReads) {
-        let mut known_reads = self.inner.store_reports.newest_reads.lock();
-        if known_reads.get(&store) != Some(&newest_reads) {
-            Arc::make_mut(&mut known_reads).insert(store, newest_reads);
+        let mut known_read_counts = self.inner.store_reports.newest_reads.lock();
+        if known_read_counts.get(&store) != Some(&newest_reads) {
+            Arc::make_mut(&mut known_read_counts).insert(store, newest_reads);
         }
     }
 
@@ -350,8 +350,8 @@ impl Client {
     /// response, the deadline starts anew. So a few slow attempts under load do not fail a transaction that has run for
     /// minutes.
     pub(crate) fn renew_deadline(&self, deadline: Deadline, attempt: &AttemptOutcome, backoff: &Backoff) -> Deadline {
-        const RENEWALS: u32 = 3;
-        if matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < RENEWALS {
+        const MAX_DEADLINE_RENEWALS: u32 = 3;
+        if matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < MAX_DEADLINE_RENEWALS {
             self.deadline()
         } else {
             deadline
@@ -359,7 +359,7 @@ impl Client {
     }
 
     /// Groups sorted items by region. `key` returns an item's key.
-    pub(crate) async fn group<T>(
+    pub(crate) async fn group_by_region<T>(
         &self,
         items: impl IntoIterator<Item = T>,
         key: impl Fn(&T) -> &Bytes,

@@ -17,7 +17,7 @@ impl Client {
     pub async fn size(&self, mut range: KeyRange) -> Result<u64, Error> {
         let mut total = 0;
         loop {
-            let (part, bytes) = self.first_size(&range).await?;
+            let (part, bytes) = self.size_in_first_region(&range).await?;
             total += bytes;
             if part.end == range.end {
                 return Ok(total);
@@ -28,12 +28,12 @@ impl Client {
 
     /// Whether `range` lies in one region and holds no record: no version of any time, and no lock.
     pub async fn is_blank(&self, range: &KeyRange) -> Result<bool, Error> {
-        let (part, bytes) = self.first_size(range).await?;
+        let (part, bytes) = self.size_in_first_region(range).await?;
         Ok(part == *range && bytes == 0)
     }
 
     /// Returns the part of `range` that lies in its first region, and that part's approximate size in bytes.
-    async fn first_size(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
+    async fn size_in_first_region(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;
 

@@ -1,7 +1,7 @@
 //! Tracks which of a transaction's own writes each of its statements sees, and which statement has made each write.
 //! This corresponds to PostgreSQL's command ids.
 
-use super::{Txn, buffer::NEWEST, undo_marks::UndoMark};
+use super::{Txn, buffer::NEWEST_GENERATION, undo_marks::UndoMark};
 
 /// Whether a transaction has changed a row since one of its statements began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,6 +67,6 @@ impl Txn {
 
     /// Returns the generation (sequence number) up to which this handle sees the transaction's own writes.
     pub(crate) fn generation(&self) -> u64 {
-        self.statement_mark().map_or(NEWEST, UndoMark::generation)
+        self.statement_mark().map_or(NEWEST_GENERATION, UndoMark::generation)
     }
 }

@@ -19,7 +19,7 @@ use raftstore::Instant;
 use super::{
     Client, RoundTrips, StoreReadCounts,
     active_timestamps::TimestampGuard,
-    buffer::{self, Buffer, BufferLookup, NEWEST},
+    buffer::{self, Buffer, BufferLookup, NEWEST_GENERATION},
     commit::spill::{SpillReadView, SpillState},
     locks::{held_locks::HeldRowLocks, row_locks::LockRelease},
     read::{
@@ -162,7 +162,7 @@ pub(crate) struct Inner {
     /// See [`Txn::attach`].
     pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
-    _in_use: TimestampGuard,
+    _ts_guard: TimestampGuard,
 }
 
 #[derive(Default)]
@@ -173,11 +173,11 @@ pub(crate) struct State {
     pub(crate) guarded_keys: BTreeSet<Bytes>,
     /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
     /// before its commit. Otherwise only the rows in `guarded_keys` are verified.
-    pub(crate) guard_spills: bool,
+    pub(crate) verifies_locks_on_spill: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spill_state: Option<SpillState>,
     /// Whether the transaction has bulk-loaded keys below its own snapshot; see [`Txn::load_at`].
-    pub(crate) has_loaded: bool,
+    pub(crate) has_bulk_loaded: bool,
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted_keys: Reinsertions,
@@ -283,7 +283,7 @@ impl Txn {
         read_source: ReadSource,
     ) -> Self {
         let started_at = client.inner.clock.now();
-        let in_use = client.inner.in_use.begin(start_ts);
+        let in_use = client.inner.active_timestamps.begin(start_ts);
         let inner = Arc::new(Inner {
             client,
             start_ts,
@@ -299,7 +299,7 @@ impl Txn {
             spill_mutex: tokio::sync::Mutex::default(),
             paired_txn: OnceLock::new(),
             attachment: OnceLock::new(),
-            _in_use: in_use,
+            _ts_guard: in_use,
         });
 
         Txn {
@@ -317,7 +317,7 @@ impl Txn {
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
             inner.first_snapshot = ts.0.into();
-            inner._in_use = inner.client.inner.in_use.begin(ts);
+            inner._ts_guard = inner.client.inner.active_timestamps.begin(ts);
         }
         Txn { snapshot: LazyReadTs::at(ts), ..self }
     }
@@ -578,7 +578,7 @@ impl Txn {
     /// has spilled writes to the stores.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
-        state.has_own_writes_in(range, NEWEST)
+        state.has_own_writes_in(range, NEWEST_GENERATION)
             || state.spill_state.as_ref().is_some_and(|spilled| spilled.may_overlap(range))
     }
 
@@ -594,7 +594,9 @@ impl Txn {
         {
             let state = self.inner.state.lock();
             // The buffer's own duplicate check does not see the writes that are being spilled to the stores.
-            if state.spill_state.is_some() && matches!(state.lookup_own_write(&key, NEWEST), BufferLookup::Value(_)) {
+            if state.spill_state.is_some()
+                && matches!(state.lookup_own_write(&key, NEWEST_GENERATION), BufferLookup::Value(_))
+            {
                 return Err(Error::AlreadyExists { key });
             }
         }

@@ -12,7 +12,7 @@ use super::{
 };
 
 /// How long after the last request of a feed the index stays at its full size. It outlasts a reader's restart.
-const IDLE_AFTER: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// While no feed is read, the version log keeps this fraction of its memory. The log then reaches back to the `until`
 /// of a new reader's first step, so that the second step needs no catch-up scan.
 const IDLE_MEMORY_DIVISOR: usize = 16;
@@ -61,7 +61,7 @@ impl FeedIndex {
 
     /// Makes the index idle if no feed has been read for a long time.
     pub(crate) fn expire(&mut self, now: Instant) {
-        if self.last_request.take_if(|last| now.since(*last) >= IDLE_AFTER).is_some() {
+        if self.last_request.take_if(|last| now.since(*last) >= IDLE_TIMEOUT).is_some() {
             self.versions.set_limit(self.limits.memory_bytes / IDLE_MEMORY_DIVISOR);
             self.locks = LockIndex::new(self.limits.listed_locks, self.locks.last_revision());
         }

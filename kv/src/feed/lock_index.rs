@@ -26,7 +26,7 @@ use crate::mvcc::{
 };
 
 /// The owner of the ranges in which any transaction may have locks.
-const UNKNOWN: Timestamp = Timestamp::ZERO;
+const UNKNOWN_OWNER: Timestamp = Timestamp::ZERO;
 /// Maximum number of extents, since each step looks at all of them. Beyond it, the oldest becomes unknown.
 const MAX_EXTENTS: usize = 64;
 /// An extent that grows beyond this many ranges is replaced by one range that covers them.
@@ -61,16 +61,16 @@ fn add_to_runs(runs: &mut Vec<LockRun>, owner: Timestamp, key: &[u8]) {
 /// The locks of a store's engine, as far as they can block a step of the feed.
 pub(crate) struct LockIndex {
     listed_locks: BTreeMap<Bytes, PendingChange>,
-    max_listed: usize,
+    max_listed_locks: usize,
     extents: BTreeMap<Timestamp, TxnLockRanges>,
     last_revision: u64,
 }
 
 impl LockIndex {
     /// Creates an index that knows nothing yet. Its revisions are above `last_revision`.
-    pub(super) fn new(max_listed: usize, last_revision: u64) -> Self {
+    pub(super) fn new(max_listed_locks: usize, last_revision: u64) -> Self {
         let mut index =
-            LockIndex { listed_locks: BTreeMap::new(), max_listed, extents: BTreeMap::new(), last_revision };
+            LockIndex { listed_locks: BTreeMap::new(), max_listed_locks, extents: BTreeMap::new(), last_revision };
         index.reset(&KeyRange::default());
         index
     }
@@ -81,7 +81,7 @@ impl LockIndex {
 
     /// Records that any transaction may have locks in `range`.
     pub(super) fn reset(&mut self, range: &KeyRange) {
-        self.widen(UNKNOWN, range.clone());
+        self.widen(UNKNOWN_OWNER, range.clone());
     }
 
     /// Follows a batch that the engine has written.
@@ -98,7 +98,7 @@ impl LockIndex {
                 }
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
                     // Spilled locks, and any beyond the list's limit, are tracked by key range.
-                    Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed => {
+                    Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed_locks => {
                         add_to_runs(&mut runs, lock.start_ts, key);
                     }
                     Some(lock) => _ = self.listed_locks.insert(Bytes::copy_from_slice(key), lock),
@@ -125,7 +125,8 @@ impl LockIndex {
 
     /// Returns where locks can block `query`.
     pub(crate) fn hints(&self, query: &FeedQuery) -> LockHints {
-        let extents = self.extents.iter().filter(|(owner, _)| **owner == UNKNOWN || query.waits_for(**owner, **owner));
+        let extents =
+            self.extents.iter().filter(|(owner, _)| **owner == UNKNOWN_OWNER || query.waits_for(**owner, **owner));
         LockHints {
             keys: self.blocking_keys(query).cloned().collect(),
             extents: extents.map(|(owner, extent)| (*owner, extent.clone())).collect(),
@@ -161,7 +162,7 @@ impl LockIndex {
         self.widen(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
 
         if self.extents.len() > MAX_EXTENTS
-            && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN)
+            && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN_OWNER)
             && let Some(extent) = self.extents.remove(&oldest)
         {
             for range in extent.ranges.iter() {
@@ -278,7 +279,7 @@ impl LockSearch<'_> {
                     page_end = self.blocking_lock(key)?;
                     break;
                 }
-                if scan.owner == UNKNOWN || scan.owner == lock.start_ts {
+                if scan.owner == UNKNOWN_OWNER || scan.owner == lock.start_ts {
                     add_to_runs(&mut scan.found_runs, lock.start_ts, key);
                 }
             }

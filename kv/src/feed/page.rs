@@ -20,7 +20,7 @@ use crate::{
 
 /// The number of records that the cursor steps over on its way to a listed version, before it seeks. Listed versions
 /// are mostly either adjacent or far apart.
-const STEPS_TO_LISTED: usize = 2;
+const STEPS_BEFORE_SEEK_TO_LISTED: usize = 2;
 /// The size of the buffers that keys and values are sliced from, so that many changes share one allocation.
 const ARENA_BYTES: usize = 16 << 10;
 
@@ -130,7 +130,7 @@ impl<'a> PageReader<'a> {
                 Some(versions) => versions,
                 none => none.insert(DataCursor::open(self.snapshot, part, &start)?),
             };
-            versions.advance(&start, STEPS_TO_LISTED)?;
+            versions.advance(&start, STEPS_BEFORE_SEEK_TO_LISTED)?;
             while let Some(engine_key) = versions.key().filter(|key| end.is_empty() || *key < &end[..]) {
                 if self.is_full() {
                     return Ok(Some(Bytes::copy_from_slice(engine_key)));
@@ -189,7 +189,7 @@ impl<'a> PageReader<'a> {
 
         // The old value is that of the next older version that is a put or a delete.
         versions.step()?;
-        while query.old_values && versions.is_on(&change.key) {
+        while query.old_values && versions.is_on_key(&change.key) {
             let older = Version::decode(&change.key, versions.cursor.value())?;
             if older.kind != WriteKind::Lock {
                 change.old_value = (older.kind == WriteKind::Put).then(|| self.copy(older.value));
@@ -235,7 +235,7 @@ impl<'a> DataCursor<'a> {
     }
 
     /// Returns whether the cursor is on a version of the user key `key`.
-    fn is_on(&self, key: &[u8]) -> bool {
+    fn is_on_key(&self, key: &[u8]) -> bool {
         self.key().and_then(codec::split_versioned).is_some_and(|(user_key, _)| user_key == key)
     }
 

@@ -26,7 +26,7 @@ struct Zone {
     /// Whether `max_commit_ts` also holds for the versions that the store has not written itself.
     is_bounded: bool,
     /// Whether the zone was cut to the borders of one table index.
-    is_one_index: bool,
+    covers_one_index: bool,
 }
 
 /// The zones of a store, in key order. The first starts at the empty key.
@@ -36,13 +36,13 @@ pub(super) struct ZoneMap {
     /// The position of the zone that was raised last. Consecutive keys mostly share it.
     last_raised_index: usize,
     /// How often a bound has become unknown.
-    resets: u64,
-    has_unknown: bool,
+    reset_count: u64,
+    has_unknown_bounds: bool,
 }
 
 impl Default for ZoneMap {
     fn default() -> Self {
-        ZoneMap { zones: vec![Zone::default()], last_raised_index: 0, resets: 0, has_unknown: true }
+        ZoneMap { zones: vec![Zone::default()], last_raised_index: 0, reset_count: 0, has_unknown_bounds: true }
     }
 }
 
@@ -56,12 +56,12 @@ impl ZoneMap {
         }
 
         // Give the key's index a zone of its own, so that its writes do not raise the bounds of its neighbours.
-        if !self.zones[self.last_raised_index].is_one_index
+        if !self.zones[self.last_raised_index].covers_one_index
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
             self.split_at_boundaries(&keyspace::index_range(keyspace, table, index));
             self.last_raised_index = self.position(version_key);
-            self.zones[self.last_raised_index].is_one_index = true;
+            self.zones[self.last_raised_index].covers_one_index = true;
         }
 
         let zone = &mut self.zones[self.last_raised_index];
@@ -81,26 +81,26 @@ impl ZoneMap {
         for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start)) {
             zone.is_bounded = false;
         }
-        self.resets += 1;
-        self.has_unknown = true;
+        self.reset_count += 1;
+        self.has_unknown_bounds = true;
     }
 
     /// If some bounds are unknown, returns the token for [`ZoneMap::set_unknown_bounds`].
     pub(super) fn unknown_bounds_token(&self) -> Option<u64> {
-        self.has_unknown.then_some(self.resets)
+        self.has_unknown_bounds.then_some(self.reset_count)
     }
 
     /// Sets the unknown bounds to `fresh`, which PD must have issued after `token` was taken. Does nothing if more
     /// bounds have become unknown since.
     pub(super) fn set_unknown_bounds(&mut self, token: u64, fresh: Timestamp) {
-        if token != self.resets {
+        if token != self.reset_count {
             return;
         }
         for zone in self.zones.iter_mut().filter(|zone| !zone.is_bounded) {
             zone.max_commit_ts = zone.max_commit_ts.max(fresh);
             zone.is_bounded = true;
         }
-        self.has_unknown = false;
+        self.has_unknown_bounds = false;
     }
 
     /// Returns the engine keys that may have unlisted versions above `since`.
@@ -123,7 +123,7 @@ impl ZoneMap {
                 start: pair[0].start.clone(),
                 max_commit_ts: pair.iter().map(|zone| zone.max_commit_ts).max().unwrap_or_default(),
                 is_bounded: pair.iter().all(|zone| zone.is_bounded),
-                is_one_index: false,
+                covers_one_index: false,
             };
             self.zones = self.zones.chunks(2).map(join).collect();
         }

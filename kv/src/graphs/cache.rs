@@ -10,19 +10,19 @@ use raftstore::{
     engine::{WriteOp, run::Run},
 };
 
-use super::MAX_OVERLAY;
+use super::MAX_OVERLAY_KEYS;
 use crate::{codec, mvcc::lock};
 
 /// A graph with more changed keys than this is dropped. It is about the number of vectors in a region.
-pub(crate) const MAX_CHANGED: usize = 65_536;
+pub(crate) const MAX_CHANGED_KEYS: usize = 65_536;
 /// The maximum number of graphs that are built at the same time. Each build occupies a thread.
 const MAX_BUILDS: usize = 4;
 /// A graph that was searched within this time is not evicted, because building it again takes seconds.
-const PROTECTED_FOR: Duration = Duration::from_secs(60);
+const EVICTION_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The minimum age of a graph that is replaced by another for the same range, so that failing builds do not loop.
-const REBUILD_AFTER: Duration = Duration::from_secs(10);
+const MIN_REBUILD_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between the starts of two updates of a graph. Locked keys stay changed, so some may always remain.
-const UPDATE_EVERY: Duration = Duration::from_millis(50);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 /// Memory overhead of a changed key, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 80;
 
@@ -31,7 +31,7 @@ pub(crate) type GraphId = ([u8; PREFIX_LEN], u64);
 
 /// Whether a range needs a new graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GraphNeed {
+pub(crate) enum GraphBuildNeed {
     /// It has a graph, or there is no memory for one.
     Nothing,
     /// Its graph is being built, or must wait for other builds.
@@ -74,7 +74,7 @@ pub(crate) struct GraphCache<G> {
     memory_bytes: usize,
     entries: BTreeMap<GraphId, Entry<G>>,
     /// Numbers the graphs and the writes.
-    counter: u64,
+    last_sequence: u64,
 }
 
 impl<G> Default for GraphCache<G> {
@@ -84,7 +84,7 @@ impl<G> Default for GraphCache<G> {
 }
 
 /// Returns the ids that the graphs of the index with this key can have.
-fn ids_of(key: &[u8]) -> RangeInclusive<GraphId> {
+fn graph_ids_of_index(key: &[u8]) -> RangeInclusive<GraphId> {
     let prefix = key.first_chunk().copied().unwrap_or_default();
     (prefix, 0)..=(prefix, u64::MAX)
 }
@@ -105,14 +105,14 @@ impl<G> Entry<G> {
     }
 
     fn is_idle(&self, now: Instant) -> bool {
-        self.phase == Phase::Ready && now.since(self.last_used) >= PROTECTED_FOR
+        self.phase == Phase::Ready && now.since(self.last_used) >= EVICTION_GRACE_PERIOD
     }
 }
 
 impl<G> GraphCache<G> {
     /// Creates an empty cache that may use `memory_bytes`.
     pub fn new(memory_bytes: usize) -> Self {
-        GraphCache { memory_bytes, entries: BTreeMap::new(), counter: 0 }
+        GraphCache { memory_bytes, entries: BTreeMap::new(), last_sequence: 0 }
     }
 
     /// Memory of all graphs, in bytes.
@@ -143,14 +143,16 @@ impl<G> GraphCache<G> {
     }
 
     fn mark_changed(&mut self, key: &[u8]) {
-        self.counter += 1;
+        self.last_sequence += 1;
         let mut has_overflow = false;
-        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.tracked_range.contains(key)) {
-            entry.mark_changed(key, self.counter);
-            has_overflow |= entry.changed_keys.len() > MAX_CHANGED;
+        for (_, entry) in
+            self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.tracked_range.contains(key))
+        {
+            entry.mark_changed(key, self.last_sequence);
+            has_overflow |= entry.changed_keys.len() > MAX_CHANGED_KEYS;
         }
         if has_overflow {
-            self.entries.retain(|_, entry| entry.changed_keys.len() <= MAX_CHANGED);
+            self.entries.retain(|_, entry| entry.changed_keys.len() <= MAX_CHANGED_KEYS);
         }
     }
 
@@ -167,7 +169,7 @@ impl<G> GraphCache<G> {
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
     pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
         let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
-        let mut serving_graphs = self.entries.range(ids_of(key)).rev().filter(|(_, entry)| serves(entry));
+        let mut serving_graphs = self.entries.range(graph_ids_of_index(key)).rev().filter(|(_, entry)| serves(entry));
         let id = *serving_graphs.find(|(_, entry)| *entry.index_spec == *index)?.0;
 
         for older_id in Vec::from_iter(serving_graphs.filter(|(_, entry)| entry.is_idle(now)).map(|(id, _)| *id)) {
@@ -182,8 +184,8 @@ impl<G> GraphCache<G> {
     /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
     pub fn changed(&self, id: GraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
         let keys = self.entries.get(&id)?.changed_in(range).map(|(key, _)| key.clone());
-        let keys = Vec::from_iter(keys.take(MAX_OVERLAY + 1));
-        (keys.len() <= MAX_OVERLAY).then_some(keys)
+        let keys = Vec::from_iter(keys.take(MAX_OVERLAY_KEYS + 1));
+        (keys.len() <= MAX_OVERLAY_KEYS).then_some(keys)
     }
 
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
@@ -197,7 +199,9 @@ impl<G> GraphCache<G> {
 
     /// Lets the builds that have not reached the region border `key` yet end there, so that a split wastes no work.
     fn shorten_builds(&mut self, key: &Bytes) {
-        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.phase == Phase::Building) {
+        for (_, entry) in
+            self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == Phase::Building)
+        {
             if entry.built_up_to < *key && entry.planned_range.contains(key) {
                 entry.planned_range.end = key.clone();
             }
@@ -205,27 +209,29 @@ impl<G> GraphCache<G> {
     }
 
     /// Decides whether to build a graph for `range`, which is one region's part of an index.
-    pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphNeed {
+    pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphBuildNeed {
         self.shorten_builds(&range.start);
         self.shorten_builds(&range.end);
 
         let is_own = |entry: &&Entry<G>| entry.planned_range == *range && *entry.index_spec == *index;
-        if let Some(entry) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
+        if let Some(entry) =
+            self.entries.range(graph_ids_of_index(&range.start)).rev().map(|(_, entry)| entry).find(is_own)
+        {
             if entry.phase == Phase::Building {
-                return GraphNeed::Wait;
+                return GraphBuildNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
             let can_grow =
                 entry.built_up_to < entry.planned_range.end && self.bytes() + 2 * entry.bytes() <= self.build_bytes();
-            if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < REBUILD_AFTER {
-                return GraphNeed::Nothing;
+            if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < MIN_REBUILD_INTERVAL {
+                return GraphBuildNeed::Nothing;
             }
         }
 
         if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_BUILDS {
-            return GraphNeed::Wait;
+            return GraphBuildNeed::Wait;
         }
-        if self.make_room(self.memory_bytes / 4 * 3, now) { GraphNeed::Build } else { GraphNeed::Nothing }
+        if self.make_room(self.memory_bytes / 4 * 3, now) { GraphBuildNeed::Build } else { GraphBuildNeed::Nothing }
     }
 
     /// The memory that builds may fill. The rest is left for updates.
@@ -239,8 +245,8 @@ impl<G> GraphCache<G> {
         self.entries
             .retain(|_, entry| entry.phase != Phase::Building || entry.planned_range.intersect(range).is_none());
 
-        self.counter += 1;
-        let id = (ids_of(&range.start).start().0, self.counter);
+        self.last_sequence += 1;
+        let id = (graph_ids_of_index(&range.start).start().0, self.last_sequence);
         let entry = Entry {
             graph,
             index_spec: Bytes::copy_from_slice(index),
@@ -269,13 +275,13 @@ impl<G> GraphCache<G> {
         locked_keys: &[Bytes],
         now: Instant,
     ) -> Option<KeyRange> {
-        self.counter += 1;
+        self.last_sequence += 1;
         let entry = self.entries.get_mut(&id)?;
         entry.built_up_to = built_up_to;
         entry.graph_bytes = graph_bytes;
         entry.last_used = now;
         for key in locked_keys {
-            entry.mark_changed(key, self.counter);
+            entry.mark_changed(key, self.last_sequence);
         }
 
         let rest = KeyRange::new(entry.built_up_to.clone(), entry.planned_range.end.clone());
@@ -308,7 +314,7 @@ impl<G> GraphCache<G> {
     pub fn begin_update(&mut self, id: GraphId, range: &KeyRange, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         let is_due = entry.phase == Phase::Ready
-            && now.since(entry.last_updated) >= UPDATE_EVERY
+            && now.since(entry.last_updated) >= MIN_UPDATE_INTERVAL
             && entry.changed_in(range).next().is_some();
         if is_due {
             entry.phase = Phase::Updating;
@@ -407,7 +413,7 @@ mod tests {
         }
         end_build(&mut cache, id, "z");
 
-        assert!(cache.begin_update(id, &all, now + UPDATE_EVERY));
+        assert!(cache.begin_update(id, &all, now + MIN_UPDATE_INTERVAL));
         let changes = cache.next_changes(id, &all, 10);
         write(&mut cache, "c");
         cache.updated(id, &changes, (100, false), now);
@@ -425,13 +431,13 @@ mod tests {
         let old = cache.begin_build('o', b"", &range("a", "z"), now);
         end_build(&mut cache, old, "z");
 
-        assert_eq!(cache.need(b"", &left, now), GraphNeed::Build);
+        assert_eq!(cache.need(b"", &left, now), GraphBuildNeed::Build);
         let new = cache.begin_build('n', b"", &left, now);
-        assert_eq!((cache.need(b"", &left, now), graph_at(&mut cache, "a")), (GraphNeed::Wait, Some('o')));
+        assert_eq!((cache.need(b"", &left, now), graph_at(&mut cache, "a")), (GraphBuildNeed::Wait, Some('o')));
 
         end_build(&mut cache, new, "m");
         assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('n'), Some('o')));
-        assert_eq!(cache.need(b"", &left, now), GraphNeed::Nothing);
+        assert_eq!(cache.need(b"", &left, now), GraphBuildNeed::Nothing);
     }
 
     #[test]
@@ -439,9 +445,9 @@ mod tests {
         let mut cache = GraphCache::new(1 << 20);
         let now = Instant::default();
         let left = cache.begin_build('l', b"", &range("a", "z"), now);
-        assert_eq!(cache.need(b"", &range("m", "z"), now), GraphNeed::Build);
+        assert_eq!(cache.need(b"", &range("m", "z"), now), GraphBuildNeed::Build);
         cache.begin_build('r', b"", &range("m", "z"), now);
-        assert_eq!(cache.need(b"", &range("a", "m"), now), GraphNeed::Wait);
+        assert_eq!(cache.need(b"", &range("a", "m"), now), GraphBuildNeed::Wait);
         assert_eq!(cache.built(left, (key("c"), 0), &[], now), Some(range("c", "m")));
     }
 
@@ -457,8 +463,8 @@ mod tests {
         cache.end_build(id);
 
         assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('g'), None));
-        assert_eq!(cache.need(b"", &all, now + REBUILD_AFTER), GraphNeed::Nothing);
-        assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphNeed::Nothing);
-        assert_eq!(cache.need(b"", &range("z", "zz"), now + PROTECTED_FOR), GraphNeed::Build);
+        assert_eq!(cache.need(b"", &all, now + MIN_REBUILD_INTERVAL), GraphBuildNeed::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphBuildNeed::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now + EVICTION_GRACE_PERIOD), GraphBuildNeed::Build);
     }
 }

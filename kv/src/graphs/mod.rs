@@ -25,13 +25,13 @@
 mod cache;
 mod recent;
 
-pub(crate) use cache::{GraphCache, GraphId, GraphNeed, MAX_CHANGED};
+pub(crate) use cache::{GraphBuildNeed, GraphCache, GraphId, MAX_CHANGED_KEYS};
 use proto::wire::NearestSearch;
 pub(crate) use recent::RecentVersions;
 
 /// The maximum number of changed keys, and of recent ones, that a search reads in addition to the graph's entries.
 /// Reading them takes about ten milliseconds.
-pub(crate) const MAX_OVERLAY: usize = 2048;
+pub(crate) const MAX_OVERLAY_KEYS: usize = 2048;
 
 /// Computes the distance of an index entry's value from a query. `None` if the entry has no vector to compare.
 pub type DistanceToQuery = Box<dyn Fn(&[u8]) -> Option<f32>>;

@@ -65,7 +65,7 @@ impl Rpc for FaultyRpc {
 }
 
 const ACCOUNTS: u64 = 9;
-const START: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 const WORKERS: u64 = 6;
 const TRANSFERS: u64 = 25;
 
@@ -118,7 +118,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
 
     let setup = local.client.begin().await.unwrap();
     for n in 0..ACCOUNTS {
-        setup.put(account(n), START.to_string()).unwrap();
+        setup.put(account(n), INITIAL_BALANCE.to_string()).unwrap();
     }
     setup.commit(CommitOptions::default()).await.unwrap();
 
@@ -131,7 +131,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
                 let outcome = transfer(&client, &wire, receipt(worker, n)).await;
                 outcomes.push((receipt(worker, n), outcome));
                 let snapshot = client.begin().await.unwrap();
-                assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNTS as i64 * START), "seed {seed}");
+                assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNTS as i64 * INITIAL_BALANCE), "seed {seed}");
             }
             outcomes
         }

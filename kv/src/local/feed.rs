@@ -5,7 +5,7 @@ use proto::wire::{CheckTxnRequest, CommitRequest, PrewriteRequest, kv_request::B
 use super::*;
 use crate::{CacheLimits, Change, CommitOptions, Error, FeedLimits, FeedOptions, SortedRunBuilder, Txn};
 
-const TINY: FeedLimits = FeedLimits { memory_bytes: 0, listed_locks: 0, page_bytes: 1, page_records: 1 };
+const TINY_LIMITS: FeedLimits = FeedLimits { memory_bytes: 0, listed_locks: 0, page_bytes: 1, page_records: 1 };
 
 /// Starts a store with the regions `..h`, `h..p` and `p..`. Its client spills whenever it is asked to make room.
 fn start_store(feed: FeedLimits) -> LocalKv {
@@ -60,7 +60,7 @@ async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
 
 #[tokio::test]
 async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
-    for (limits, is_followed) in [(FeedLimits::default(), true), (FeedLimits::default(), false), (TINY, true)] {
+    for (limits, is_followed) in [(FeedLimits::default(), true), (FeedLimits::default(), false), (TINY_LIMITS, true)] {
         let local = start_store(limits);
         let first = commit(&local, &[("a", "0"), ("k", "0")]).await;
         if is_followed {
@@ -86,7 +86,7 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
 
 #[tokio::test]
 async fn a_large_transaction_is_pushed_and_comes_whole() {
-    for limits in [FeedLimits::default(), TINY] {
+    for limits in [FeedLimits::default(), TINY_LIMITS] {
         let local = start_store(limits);
         let start = now(&local).await;
         let large = begin(&local, &[("a", "1"), ("c", "1"), ("k", "1"), ("x", "1")]).await;

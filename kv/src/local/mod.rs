@@ -48,7 +48,7 @@ const STORE: StoreId = StoreId(1);
 /// The initial term of all regions.
 const TERM: Term = Term(1);
 /// How long a gateway's catalog lease lasts.
-const LEASE: Duration = Duration::from_secs(10);
+const CATALOG_LEASE: Duration = Duration::from_secs(10);
 
 /// A self-contained kv layer in this process.
 #[derive(Clone)]
@@ -524,7 +524,7 @@ impl Pd for LocalPd {
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError> {
         let mut published = self.published_version.subscribe();
-        let expires = || Timestamp::new(self.now().physical_ms() + LEASE.as_millis() as u64, 0);
+        let expires = || Timestamp::new(self.now().physical_ms() + CATALOG_LEASE.as_millis() as u64, 0);
         self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
         self.version_acked.notify_waiters();
 

@@ -6,7 +6,8 @@ use super::*;
 use crate::{CommitOptions, sequence::Value};
 
 const KEY: Bytes = Bytes::from_static(b"s");
-const SERIAL: SequenceDefinition = SequenceDefinition { first: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
+const SERIAL_DEFINITION: SequenceDefinition =
+    SequenceDefinition { first: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
 
 fn request(definition: SequenceDefinition, count: u64) -> SequenceRequest {
     SequenceRequest { key: KEY, definition: Some(definition), count, give_back: None }
@@ -24,7 +25,7 @@ async fn stored(local: &LocalKv) -> i64 {
 async fn the_reserve_is_refilled_ahead_of_need() {
     let local = LocalKv::start(&[], None);
     for value in 1..=100 {
-        assert_eq!(draw(&local, SERIAL, 1).await.last_value, value);
+        assert_eq!(draw(&local, SERIAL_DEFINITION, 1).await.last_value, value);
         let refill = async {
             while stored(&local).await < value + 16 {
                 tokio::task::yield_now().await;
@@ -38,13 +39,13 @@ async fn the_reserve_is_refilled_ahead_of_need() {
 async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
     let local = LocalKv::start(&[], None);
     local.refuse_one_of(3);
-    futures::future::join_all((1..=100).map(|count| draw(&local, SERIAL, count))).await;
+    futures::future::join_all((1..=100).map(|count| draw(&local, SERIAL_DEFINITION, count))).await;
     local.refuse_one_of(0);
     let guard = local.service.flush_sequences(&KeyRange::default()).await;
     assert_eq!(stored(&local).await, 5050);
-    assert_eq!((draw(&local, SERIAL, 1).await.last_value, stored(&local).await), (5051, 5051));
+    assert_eq!((draw(&local, SERIAL_DEFINITION, 1).await.last_value, stored(&local).await), (5051, 5051));
     drop(guard);
-    draw(&local, SERIAL, 1).await;
+    draw(&local, SERIAL_DEFINITION, 1).await;
     local.client.flush_sequences(KeyRange::default()).await.unwrap();
     assert_eq!(stored(&local).await, 5052);
 }
@@ -52,8 +53,8 @@ async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
 #[tokio::test]
 async fn a_reserve_ends_with_its_version_and_its_definition() {
     let local = LocalKv::start(&[], None);
-    draw(&local, SERIAL, 1).await;
-    let by_hundred = SequenceDefinition { increment: 100, ..SERIAL };
+    draw(&local, SERIAL_DEFINITION, 1).await;
+    let by_hundred = SequenceDefinition { increment: 100, ..SERIAL_DEFINITION };
     assert_eq!(draw(&local, by_hundred, 1).await.last_value, 101);
     assert!(stored(&local).await >= 101);
     let txn = local.client.begin().await.unwrap();
@@ -65,9 +66,10 @@ async fn a_reserve_ends_with_its_version_and_its_definition() {
 #[tokio::test]
 async fn only_the_last_draw_is_given_back_and_only_once() {
     let local = LocalKv::start(&[], None);
-    let give_back = SequenceRequest { give_back: draw(&local, SERIAL, 10).await.draw, ..request(SERIAL, 4) };
+    let give_back =
+        SequenceRequest { give_back: draw(&local, SERIAL_DEFINITION, 10).await.draw, ..request(SERIAL_DEFINITION, 4) };
     for last_value in [10, 14] {
         local.client.call_sequence(give_back.clone()).await.unwrap();
-        assert_eq!(draw(&local, SERIAL, 4).await.last_value, last_value);
+        assert_eq!(draw(&local, SERIAL_DEFINITION, 4).await.last_value, last_value);
     }
 }

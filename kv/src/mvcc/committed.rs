@@ -8,7 +8,7 @@ use proto::{Cf, KeyRange, Timestamp};
 
 use super::{
     MvccError, Reader, Version, WriteKind,
-    scan::{MAX_VISITED, STEPS_BEFORE_SEEK},
+    scan::{MAX_VISITED_RECORDS, STEPS_BEFORE_SEEK},
 };
 use crate::codec;
 
@@ -52,7 +52,7 @@ impl Reader<'_> {
 
             if user_key != key {
                 // The scan stops only between two keys.
-                if !wants_more || visited_records >= MAX_VISITED {
+                if !wants_more || visited_records >= MAX_VISITED_RECORDS {
                     range.end = Bytes::copy_from_slice(user_key);
                     break;
                 }

@@ -21,7 +21,7 @@ use crate::{codec, row_locks::conflicts};
 /// The bytes between the row's key and the mode, as [`codec::behind_versions`] appends them.
 const SEPARATOR: [u8; 9] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0];
 /// The modes in which a row can be held, in the order of their numbers.
-const MODES: [RowLockMode; 6] = [
+const MODES_BY_NUMBER: [RowLockMode; 6] = [
     RowLockMode::KeyShare,
     RowLockMode::Share,
     RowLockMode::NoKeyUpdate,
@@ -54,7 +54,7 @@ impl Lock {
     /// Returns the mode, if this is a durable row lock.
     pub(crate) fn row_lock_mode(&self) -> Option<RowLockMode> {
         match (self.kind, &self.value[..]) {
-            (WriteKind::Lock, [mode]) => MODES.get(usize::from(*mode)).copied(),
+            (WriteKind::Lock, [mode]) => MODES_BY_NUMBER.get(usize::from(*mode)).copied(),
             _ => None,
         }
     }
@@ -69,7 +69,9 @@ impl Reader<'_> {
     /// Returns a durable row lock on `row` that conflicts with a request for `mode`.
     pub(crate) fn conflicting_durable_lock(&self, row: &[u8], mode: RowLockMode) -> Result<Option<Lock>, MvccError> {
         // A row's records are sorted by mode, so the search starts at the weakest mode that conflicts.
-        let Some(weakest) = MODES.into_iter().find(|held_mode| conflicts(*held_mode, mode)) else { return Ok(None) };
+        let Some(weakest) = MODES_BY_NUMBER.into_iter().find(|held_mode| conflicts(*held_mode, mode)) else {
+            return Ok(None);
+        };
         let bound = |byte: u8| [codec::behind_versions(row), vec![byte]].concat();
         let start = bound(weakest as u8);
         let end = bound(u8::MAX);

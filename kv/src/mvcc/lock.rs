@@ -24,14 +24,14 @@ use proto::{
 use super::{MvccError, Version, history, row_end, spilled::SpillHistory};
 
 /// The format's version, first byte of every record.
-const FORMAT: u8 = 1;
-const ROLLBACK: u8 = 3;
+const FORMAT_VERSION: u8 = 1;
+const KIND_ROLLBACK: u8 = 3;
 /// The flag in the kind byte that marks an async commit's lock.
-const ASYNC: u8 = 0x80;
+const ASYNC_COMMIT_FLAG: u8 = 0x80;
 /// The flag in the kind byte that marks a spilled lock: one that a large transaction wrote before its commit.
-const SPILLED: u8 = 0x40;
+const SPILLED_FLAG: u8 = 0x40;
 /// The flag in the kind byte that marks an entry of a run. Its fields up to the generation are those of the whole run.
-const IN_RUN: u8 = 0x08;
+const RUN_ENTRY_FLAG: u8 = 0x08;
 /// The TTL of a prepared transaction's primary lock, which never expires.
 pub(crate) const PREPARED_TTL_MS: u64 = u64::MAX;
 /// Length of the fixed fields before the primary key.
@@ -110,13 +110,13 @@ pub enum LockCfRecord {
 impl Lock {
     /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
-        let async_flag = if self.secondaries.is_some() { ASYNC } else { 0 };
-        let spilled_flag = if self.spilled.is_some() { SPILLED } else { 0 };
+        let async_flag = if self.secondaries.is_some() { ASYNC_COMMIT_FLAG } else { 0 };
+        let spilled_flag = if self.spilled.is_some() { SPILLED_FLAG } else { 0 };
         let row_end_flag = if self.row_end.is_some() { row_end::FLAG } else { 0 };
         let flags = async_flag | spilled_flag | row_end_flag | history::flag(&self.history);
 
         let mut out = BytesMut::with_capacity(self.encoded_len());
-        out.put_slice(&[FORMAT, self.kind as u8 | flags]);
+        out.put_slice(&[FORMAT_VERSION, self.kind as u8 | flags]);
         out.put_u64(self.start_ts.0);
         out.put_u64(self.ttl_ms);
         out.put_u64(self.min_commit_ts.0);
@@ -195,7 +195,7 @@ fn version_offset(primary_len: usize) -> usize {
 
 /// Encodes what the locks of a two-phase prewrite have in common as entries of a run: all fields before the generation.
 pub fn run_header(request: &PrewriteRequest) -> Vec<u8> {
-    let mut out = vec![FORMAT, if request.spill > 0 { IN_RUN | SPILLED } else { IN_RUN }];
+    let mut out = vec![FORMAT_VERSION, if request.spill > 0 { RUN_ENTRY_FLAG | SPILLED_FLAG } else { RUN_ENTRY_FLAG }];
     out.put_u64(request.start_ts);
     out.put_u64(request.ttl_ms);
     out.put_u64(request.min_commit_ts.max(Timestamp(request.start_ts).next().0));
@@ -207,12 +207,12 @@ pub fn run_header(request: &PrewriteRequest) -> Vec<u8> {
 
 /// A rollback record, as stored.
 pub fn rollback_record() -> Bytes {
-    Bytes::from_static(&[FORMAT, ROLLBACK])
+    Bytes::from_static(&[FORMAT_VERSION, KIND_ROLLBACK])
 }
 
 /// Whether a stored record is a rollback: cheaper than decoding it.
 pub fn is_rollback(record: &[u8]) -> bool {
-    record == [FORMAT, ROLLBACK]
+    record == [FORMAT_VERSION, KIND_ROLLBACK]
 }
 
 /// The fixed fields of a lock that becomes a put or a delete if its transaction commits.
@@ -237,18 +237,21 @@ pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
     let start_ts = Timestamp(header.get_u64());
     let _ttl_ms = header.get_u64();
     let min_commit_ts = Timestamp(header.get_u64());
-    let change =
-        PendingChange { start_ts, earliest_commit_ts: start_ts.max(min_commit_ts), is_spilled: kind & SPILLED != 0 };
+    let change = PendingChange {
+        start_ts,
+        earliest_commit_ts: start_ts.max(min_commit_ts),
+        is_spilled: kind & SPILLED_FLAG != 0,
+    };
 
     // An entry of a run has its kind in its version record, after the format byte.
     let primary_len = header.get_u32() as usize;
-    let kind = if kind & IN_RUN == 0 { kind } else { *record.get(version_offset(primary_len) + 1)? };
+    let kind = if kind & RUN_ENTRY_FLAG == 0 { kind } else { *record.get(version_offset(primary_len) + 1)? };
     (kind & KIND_BITS != WriteKind::Lock as u8).then_some(change)
 }
 
 /// Returns the start timestamp of an encoded lock without decoding the rest, or `None` for a rollback record.
 pub fn start_ts_of(record: &[u8]) -> Option<Timestamp> {
-    let start_ts = record.get(2..10).filter(|_| record[0] == FORMAT)?;
+    let start_ts = record.get(2..10).filter(|_| record[0] == FORMAT_VERSION)?;
     Some(Timestamp(u64::from_be_bytes(start_ts.try_into().ok()?)))
 }
 
@@ -266,17 +269,19 @@ pub fn expect_lock(key: &[u8], record: &[u8]) -> Result<Lock, MvccError> {
 }
 
 fn decode_lock(mut record: &[u8]) -> Option<Lock> {
-    if record.len() < HEADER_LEN || record.get_u8() != FORMAT {
+    if record.len() < HEADER_LEN || record.get_u8() != FORMAT_VERSION {
         return None;
     }
 
     let kind = record.get_u8();
-    let is_async = kind & ASYNC != 0;
-    let is_spilled = kind & SPILLED != 0;
+    let is_async = kind & ASYNC_COMMIT_FLAG != 0;
+    let is_spilled = kind & SPILLED_FLAG != 0;
     let has_row_end = kind & row_end::FLAG != 0;
     let has_history = kind & history::FLAG != 0;
-    let is_run_entry = kind & IN_RUN != 0;
-    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | IN_RUN | row_end::FLAG | history::FLAG))?;
+    let is_run_entry = kind & RUN_ENTRY_FLAG != 0;
+    let kind = WriteKind::from_byte(
+        kind & !(ASYNC_COMMIT_FLAG | SPILLED_FLAG | RUN_ENTRY_FLAG | row_end::FLAG | history::FLAG),
+    )?;
 
     let start_ts = Timestamp(record.get_u64());
     let ttl_ms = record.get_u64();

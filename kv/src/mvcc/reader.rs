@@ -91,11 +91,11 @@ pub struct LatestState {
 
 /// A request with at least this many keys reads them all with one cursor. For fewer keys, a cursor per key is faster,
 /// because it can use the engine's Bloom filters.
-const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
+const MIN_KEYS_FOR_SHARED_CURSOR: usize = if cfg!(test) { 2 } else { 16 };
 
 /// A request with at least this many keys reads their locks with one cursor. For fewer it does not pay, because the
 /// cursor steps over the tombstones of all recent locks between them.
-const MANY_LOCKS: usize = if cfg!(test) { 3 } else { 512 };
+const MIN_KEYS_FOR_LOCK_CURSOR: usize = if cfg!(test) { 3 } else { 512 };
 
 /// Reads keys of one snapshot.
 pub struct Reader<'a> {
@@ -131,8 +131,8 @@ impl<'a> Reader<'a> {
             _ => None,
         };
         Reader {
-            version_cursor: shared_cursor(Cf::Data, MANY_KEYS),
-            single_lock_cursor: shared_cursor(Cf::Lock, MANY_LOCKS),
+            version_cursor: shared_cursor(Cf::Data, MIN_KEYS_FOR_SHARED_CURSOR),
+            single_lock_cursor: shared_cursor(Cf::Lock, MIN_KEYS_FOR_LOCK_CURSOR),
             ..Reader::new(snapshot)
         }
     }

@@ -35,7 +35,7 @@ const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
 /// Maximum bytes of rows that are read before their locks are checked, so that they stay in the CPU cache.
 const WINDOW_BYTES: u64 = 64 << 10;
 /// Maximum number of records examined for one page of results. Bounds the response time of a scan over deleted rows.
-pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
+pub(super) const MAX_VISITED_RECORDS: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
 /// The timestamp, limits and direction of a scan.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,7 @@ pub fn scan_page(
     let mut last_key = Vec::new();
     loop {
         // While the batch has no lock left, most of its rows need no check.
-        if !locks.is_valid && locks.visited_records < MAX_VISITED {
+        if !locks.is_valid && locks.visited_records < MAX_VISITED_RECORDS {
             batch.emit_rows(spec, &mut rows, &mut bytes, &mut on_row)?;
         }
 
@@ -105,12 +105,12 @@ pub fn scan_page(
 
         // The limit on examined versions is only checked before the next batch of rows is read. The rows of the current
         // batch are already in memory, so returning them is cheap.
-        let is_full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited_records >= MAX_VISITED;
+        let is_full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited_records >= MAX_VISITED_RECORDS;
         let own_key = own_write.as_ref().map(|(key, _)| key.as_ref());
         let Some(next_key) = own_key.or(row_key) else {
             // The batch is used up: end the page, or read the next batch.
             let Some(border) = batch.resume_key() else { return Ok((PageEnd::Done, rows)) };
-            if is_full || versions.visited_records + locks.visited_records >= MAX_VISITED {
+            if is_full || versions.visited_records + locks.visited_records >= MAX_VISITED_RECORDS {
                 return Ok((PageEnd::More(border), rows));
             }
             batch.advance(&mut versions, spec.limit - rows, spec.max_bytes - bytes)?;
@@ -197,7 +197,7 @@ impl RowBatch {
             versions.advance()?;
             if self.rows.len() as u64 >= max_rows
                 || self.bytes.len() as u64 >= max_bytes
-                || versions.visited_records >= MAX_VISITED
+                || versions.visited_records >= MAX_VISITED_RECORDS
             {
                 break;
             }
@@ -570,7 +570,7 @@ impl<'a> LockScanner<'a> {
 
             // If the scan stops here because it has examined too many locks, it must resume at this same key, whose row
             // has not been returned yet.
-            let stop = if own_lock.is_some() || self.visited_records < MAX_VISITED {
+            let stop = if own_lock.is_some() || self.visited_records < MAX_VISITED_RECORDS {
                 own_lock
             } else if self.spec.reverse {
                 Some(EncounteredLock::Bound(codec::behind_versions(lock_key).into()))
@@ -640,7 +640,8 @@ mod tests {
         }
     }
 
-    /// A scan over mostly deleted rows must not need many pages. Each page should examine a full `MAX_VISITED` records.
+    /// A scan over mostly deleted rows must not need many pages. Each page should examine a full `MAX_VISITED_RECORDS`
+    /// records.
     #[test]
     fn few_rows_among_many_deleted_ones_take_few_pages() {
         const KEYS: u32 = 10_000;
@@ -670,7 +671,7 @@ mod tests {
                 }
             }
             assert_eq!(rows, u64::from(KEYS / 500));
-            assert!(pages <= KEYS as usize / MAX_VISITED + 1, "{pages} pages");
+            assert!(pages <= KEYS as usize / MAX_VISITED_RECORDS + 1, "{pages} pages");
         }
     }
 

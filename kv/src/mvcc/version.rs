@@ -16,7 +16,7 @@ use super::{
     row_end,
 };
 
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// The length in bytes of a version record's fixed fields: format, kind and `start_ts`.
 pub const HEADER_LEN: usize = 2 + 8;
 
@@ -45,7 +45,8 @@ impl<'a> Version<'a> {
             let start_ts = Timestamp(u64::from_be_bytes(ts.try_into().ok()?));
             let row_end = if kind & row_end::FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
             let history = if kind & history::FLAG == 0 { &[] } else { history::split_off(&mut value)? };
-            let kind = WriteKind::from_byte(kind & !(row_end::FLAG | history::FLAG)).filter(|_| format == FORMAT)?;
+            let kind =
+                WriteKind::from_byte(kind & !(row_end::FLAG | history::FLAG)).filter(|_| format == FORMAT_VERSION)?;
             Some(Version { kind, start_ts, value, history, row_end })
         };
         parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
@@ -95,7 +96,7 @@ pub fn header_of(lock: &Lock) -> Bytes {
 
 /// Appends the fields before the history.
 fn put_header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, out: &mut Vec<u8>) {
-    out.put_slice(&[FORMAT, kind | end.map_or(0, |_| row_end::FLAG)]);
+    out.put_slice(&[FORMAT_VERSION, kind | end.map_or(0, |_| row_end::FLAG)]);
     out.put_u64(start_ts.0);
     if let Some(end) = end {
         row_end::encode(end, out);

@@ -10,10 +10,10 @@ use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
 /// How many `next` calls the cursor tries before a seek, once the requested keys have turned out to be far apart.
-const SPARSE_STEPS: usize = 1;
+const SPARSE_STEPS_BEFORE_SEEK: usize = 1;
 /// While the requested keys are far apart, the cursor hardly tries `next` before it seeks. Once every this many seeks
 /// it tries harder again (`STEPS_BEFORE_SEEK` calls, for three keys), to notice when the keys get closer.
-const SEEKS_FOR_A_TRIAL: usize = 16;
+const SEEKS_PER_DENSITY_PROBE: usize = 16;
 
 /// An engine key and its value.
 type Record<'a> = (&'a [u8], &'a [u8]);
@@ -51,7 +51,8 @@ impl<'a> VersionCursor<'a> {
     /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
         let is_ahead = self.last_seek_key.as_deref().is_some_and(|last_seek_key| last_seek_key <= target);
-        let max_steps = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
+        let max_steps =
+            if self.seeks % SEEKS_PER_DENSITY_PROBE < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS_BEFORE_SEEK };
         let mut steps = 0;
         while is_ahead && self.is_valid && self.cursor.key() < target && steps < max_steps {
             self.is_valid = self.cursor.next()?;
@@ -61,7 +62,7 @@ impl<'a> VersionCursor<'a> {
         if !is_ahead || (self.is_valid && self.cursor.key() < target) {
             self.is_valid = self.cursor.seek(target)?;
             self.seeks += 1;
-        } else if steps > SPARSE_STEPS {
+        } else if steps > SPARSE_STEPS_BEFORE_SEEK {
             // Stepping has paid off, so the keys are close together.
             self.seeks = 0;
         }

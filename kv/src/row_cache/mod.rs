@@ -56,13 +56,13 @@ pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
 pub const SHORT_SCAN_ROWS: u64 = 1024;
 /// Once the cache is full, only one in this many misses loads rows into it. So a working set far larger than the cache
 /// costs little more than having no cache.
-const MISSES_FOR_A_FILL: u64 = 32;
+const MISSES_PER_FILL_WHEN_FULL: u64 = 32;
 /// The minimum age of a tombstone (a deleted key's entry) before it is removed from the cache. Reads with snapshots
 /// older than a removed tombstone cannot use that part of the cache.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
 /// After a cache miss, a scan looks this many segments ahead for a key at which it can return to the cache.
-const SEGMENTS_AHEAD: usize = 4;
+const LOOKAHEAD_SEGMENTS: usize = 4;
 
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
@@ -115,10 +115,10 @@ pub struct RowCache {
     /// The extra memory that the cache may use beyond its own limit, in bytes. See [`RowCache::borrow`].
     borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
-    hand: SegmentStart,
+    clock_hand: SegmentStart,
     misses_while_full: AtomicU64,
     watches: BTreeMap<u64, FillWatch>,
-    last_watch: u64,
+    last_watch_id: u64,
 }
 
 fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
@@ -162,7 +162,7 @@ impl RowCache {
 
     fn pruning_thresholds(&self, read_ts: Timestamp) -> TombstonePruning {
         let before = Timestamp::new(read_ts.physical_ms().saturating_sub(TOMBSTONE_LIFETIME_MS), 0);
-        TombstonePruning { before, least_rows: self.limits.rows.div_ceil(4) }
+        TombstonePruning { before, min_rows: self.limits.rows.div_ceil(4) }
     }
 
     fn segment_containing(&self, key: &[u8]) -> Option<&Segment> {
@@ -233,11 +233,15 @@ impl RowCache {
             return self
                 .segments
                 .range::<[u8], _>(bounds_from(&rest.start))
-                .take(SEGMENTS_AHEAD)
+                .take(LOOKAHEAD_SEGMENTS)
                 .find_map(first_pruned_key);
         }
         let upper = if rest.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&rest.end[..]) };
-        self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(first_pruned_key)
+        self.segments
+            .range::<[u8], _>((Bound::Unbounded, upper))
+            .rev()
+            .take(LOOKAHEAD_SEGMENTS)
+            .find_map(first_pruned_key)
     }
 
     /// Removes old tombstones from the segment (cached key range) that holds `key`, if there are many. Their age is
@@ -296,16 +300,16 @@ impl RowCache {
     /// Counts a cache miss. Returns whether the missed keys should be loaded into the cache.
     pub fn admits_miss(&self) -> bool {
         let is_full = self.bytes >= self.capacity() / 16 * 15;
-        !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL)
+        !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_PER_FILL_WHEN_FULL)
     }
 
     /// Starts to record the writes to keys from `start` on, before those keys are loaded into the cache. The load's
     /// snapshot may miss these writes. Returns the recording's id, and the uncached range that begins at `start`.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(bounds_from(&start)).next().map(|(_, next)| next.range.start.clone());
-        self.last_watch += 1;
-        self.watches.insert(self.last_watch, FillWatch { start: start.clone(), first_written: None });
-        (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
+        self.last_watch_id += 1;
+        self.watches.insert(self.last_watch_id, FillWatch { start: start.clone(), first_written: None });
+        (self.last_watch_id, KeyRange::new(start, next.unwrap_or_default()))
     }
 
     /// Adds a newly loaded segment (a key range with its rows) to the cache. Returns the end of the cached range, or
@@ -446,7 +450,7 @@ impl RowCache {
     fn evict(&mut self) {
         while self.bytes > self.capacity() {
             let mut victim = None;
-            for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_from(&self.hand)) {
+            for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_from(&self.clock_hand)) {
                 if !segment.take_used_flag() {
                     victim = Some(start.clone());
                     break;
@@ -454,7 +458,7 @@ impl RowCache {
             }
 
             // At the end of the key space, the hand wraps around.
-            self.hand = victim.clone().unwrap_or_default();
+            self.clock_hand = victim.clone().unwrap_or_default();
             if let Some(start) = victim {
                 self.remove(&start);
             }

@@ -20,7 +20,7 @@ use crate::{
 /// The size limit of a newly loaded segment (cached key range), in bytes of keys and values.
 const SEGMENT_BYTES: usize = 32 << 10;
 /// Maximum number of records of the lock column family that are examined when a segment is loaded.
-const LOCKS_VISITED: usize = 1024;
+const MAX_LOCKS_VISITED: usize = 1024;
 /// The number of keys prefetched together: about as many cache misses as a CPU core can have outstanding.
 pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
@@ -38,7 +38,7 @@ struct Row {
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
     /// For how many milliseconds before `commit_ts` the row was only updated, not deleted or moved. Zero if unknown.
-    unbroken_ms: u16,
+    same_row_for_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
     kind: Option<WriteKind>,
@@ -72,8 +72,8 @@ impl Row {
     /// Returns a timestamp above which no version has deleted or moved the row, if one is known. See
     /// [`LatestState::same_row_since`].
     fn same_row_since(&self) -> Option<Timestamp> {
-        let since_ms = self.commit_ts.physical_ms() - u64::from(self.unbroken_ms);
-        (self.unbroken_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
+        let since_ms = self.commit_ts.physical_ms() - u64::from(self.same_row_for_ms);
+        (self.same_row_for_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
 
     /// Returns whether the entry is a tombstone older than `ts`, so that no read from `ts` on finds a row or lock.
@@ -131,7 +131,7 @@ pub(super) struct TombstonePruning {
     /// The cutoff timestamp: only tombstones of earlier deletes are removed.
     pub before: Timestamp,
     /// The minimum number of old tombstones that a segment must have before they are removed.
-    pub least_rows: usize,
+    pub min_rows: usize,
 }
 
 /// One key range of the row cache, with the newest version of each key. Keys deleted long ago may be left out.
@@ -232,7 +232,7 @@ impl Segment {
         }
 
         // The segment must know every lock of its range, so it ends where the search for them has stopped.
-        let (locks, resume_key) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
+        let (locks, resume_key) = Reader::new(snapshot).locks_where(&range, MAX_LOCKS_VISITED, |_| true)?;
         range.end = resume_key.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
 
@@ -290,11 +290,11 @@ impl Segment {
         }
     }
 
-    /// Removes the entries of keys that were deleted before `before`, if there are at least `least_rows` of them.
+    /// Removes the entries of keys that were deleted before `before`, if there are at least `min_rows` of them.
     /// Afterwards, reads with snapshots from before those deletes cannot use the segment.
-    pub(super) fn prune(&mut self, TombstonePruning { before, least_rows }: TombstonePruning) {
+    pub(super) fn prune(&mut self, TombstonePruning { before, min_rows }: TombstonePruning) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
-        if tombstones().count() < least_rows {
+        if tombstones().count() < min_rows {
             return;
         }
 
@@ -406,7 +406,7 @@ impl Segment {
                 ScanStop::Border
             } else {
                 tombstones += usize::from(row.is_tombstone_before(pruning.before));
-                if tombstones < pruning.least_rows {
+                if tombstones < pruning.min_rows {
                     continue;
                 }
                 ScanStop::Tombstones(key_of(row))
@@ -495,9 +495,9 @@ impl Segment {
             return false;
         }
 
-        let unbroken_ms = u64::from(row.unbroken_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
+        let same_row_for_ms = u64::from(row.same_row_for_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
         let is_same_row = row.has_value && version.row_end().is_none();
-        row.unbroken_ms = if is_same_row { u16::try_from(unbroken_ms).unwrap_or(u16::MAX) } else { 0 };
+        row.same_row_for_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };
 
         match kind {
             WriteKind::Lock => {}

@@ -149,7 +149,7 @@ fn a_segment_follows_writes_and_a_full_cache_fills_seldom() {
     assert_eq!(cache.latest(&key(2)).unwrap().value.unwrap(), 7_u64.to_be_bytes()[..]);
     assert_eq!((cache.first_missing(&key(0), &key(9)), cache.first_missing(&key(1), &key(9))), (Some(key(0)), None));
     cache.limits.memory_bytes = cache.bytes();
-    assert_eq!((0..2 * MISSES_FOR_A_FILL).filter(|_| cache.admits_miss()).count(), 2);
+    assert_eq!((0..2 * MISSES_PER_FILL_WHEN_FULL).filter(|_| cache.admits_miss()).count(), 2);
 }
 
 #[test]

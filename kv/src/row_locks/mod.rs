@@ -54,11 +54,11 @@ pub(crate) const GRACE_PERIOD: std::time::Duration =
 /// waiters.
 const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A row with more holders and waiters than this is checked for expired transactions only once per `CROWD_REFRESH`, not
-/// at every lock request.
-const CROWD: usize = 32;
+/// A row with more holders and waiters than this is checked for expired transactions only once per
+/// `CONTENDED_EXPIRY_CHECK_INTERVAL`, not at every lock request.
+const CONTENDED_ROW_THRESHOLD: usize = 32;
 /// How often a contended row is checked for expired transactions. Checking at every waiter's poll would be costly.
-const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
+const CONTENDED_EXPIRY_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// How many recent region splits a store remembers. If a split is forgotten, row locks granted before it can no longer
 /// be verified in the new region.
@@ -216,7 +216,7 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
 
 /// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the
 /// row.
-pub(crate) fn comes_with_lease(mode: RowLockMode) -> bool {
+pub(crate) fn is_leased_mode(mode: RowLockMode) -> bool {
     !matches!(mode, RowLockMode::NoKeyWrite | RowLockMode::KeyWrite | RowLockMode::Probe)
 }
 
@@ -495,8 +495,11 @@ impl RowLocks {
     fn remove_expired(&mut self, key: &Bytes, scope: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
-        let is_crowded = row.holders.len() + row.queue.len() > CROWD;
-        if is_crowded && now.since(row.refreshed_at) < CROWD_REFRESH && !row.holders.iter().any(is_stale) {
+        let is_crowded = row.holders.len() + row.queue.len() > CONTENDED_ROW_THRESHOLD;
+        if is_crowded
+            && now.since(row.refreshed_at) < CONTENDED_EXPIRY_CHECK_INTERVAL
+            && !row.holders.iter().any(is_stale)
+        {
             return;
         }
         row.refreshed_at = now;

@@ -25,12 +25,12 @@ use crate::{Reply, planted::Planted};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
     store: u64,
-    boot: u64,
+    boot_id: u64,
 }
 
 impl From<&RequestHeader> for Caller {
     fn from(header: &RequestHeader) -> Self {
-        Caller { store: header.caller_store, boot: header.caller_boot }
+        Caller { store: header.caller_store, boot_id: header.caller_boot }
     }
 }
 
@@ -45,7 +45,7 @@ struct State {
 
 impl State {
     fn has_ended(&self, caller: Caller) -> bool {
-        self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot < *latest)
+        self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot_id < *latest)
     }
 }
 
@@ -79,11 +79,11 @@ impl CallerRegistry {
         let latest_boot = {
             let mut state = self.state.lock();
             let latest_boot = state.latest_boot_ids.entry(caller.store).or_default();
-            *latest_boot = caller.boot.max(*latest_boot);
+            *latest_boot = caller.boot_id.max(*latest_boot);
             *latest_boot
         };
 
-        let earlier_callers = Caller { boot: 0, ..caller }..Caller { boot: latest_boot, ..caller };
+        let earlier_callers = Caller { boot_id: 0, ..caller }..Caller { boot_id: latest_boot, ..caller };
         loop {
             let mut write_ended = std::pin::pin!(self.write_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.
@@ -129,8 +129,8 @@ impl RequestContext<'_> {
     pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
         let serves_replaced_gateway = self.inner.planted_bug.has(Planted::ServeReplacedGateway);
         self.inner.callers.begin(self.caller, serves_replaced_gateway).ok_or_else(|| {
-            let Caller { store, boot } = self.caller;
-            let message = format!("start {boot} of store {store} has ended: a later one runs in its place");
+            let Caller { store, boot_id } = self.caller;
+            let message = format!("start {boot_id} of store {store} has ended: a later one runs in its place");
             RegionError { kind: None, message }
         })
     }
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test]
     async fn a_later_process_waits_for_writes_that_have_begun_and_keeps_the_others_out() {
         let callers = Arc::new(CallerRegistry::default());
-        let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot)| Caller { store, boot });
+        let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot_id)| Caller { store, boot_id });
         let idle = callers.begin(first, false).expect("it lives");
         drop(idle);
         let _other = callers.begin(other, false).expect("it lives");

@@ -20,15 +20,15 @@ use crate::{
 
 /// How long a request for all regions waits for writes in flight. A region that takes longer is left out, so that it
 /// does not hold up the others.
-const WRITE_PATIENCE: Duration = Duration::from_millis(200);
+const IN_FLIGHT_WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The pause between two looks at the locks of small transactions. Most of them are gone within one commit's time, so
 /// waiting here is cheaper than asking their primaries.
-const LOCK_POLL: Duration = Duration::from_millis(3);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// The number of such pauses, after which the locks are reported to the client.
-const LOCK_POLLS: usize = 8;
+const MAX_LOCK_POLLS: usize = 8;
 
 /// A region that this store has led at some instant after the request arrived.
-struct LedRegion {
+struct LeaderRegion {
     view: Arc<ReplicaView>,
     /// The stores of its voters, if it had no lease because it hibernates. Otherwise empty.
     voters: Vec<u64>,
@@ -107,18 +107,18 @@ impl RequestContext<'_> {
         let term = |view: &Arc<ReplicaView>| ReplicaTerm { region_id: view.region.id.0, term: view.term.0 };
         let hibernating = views.iter().filter(|view| view.asleep).map(term).collect();
 
-        let mut led_regions = Vec::from_iter(views.into_iter().filter_map(|view| self.led_region(view)));
+        let mut led_regions = Vec::from_iter(views.into_iter().filter_map(|view| self.leader_region(view)));
         led_regions.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
         led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
 
-        let ranges = led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range));
+        let ranges = led_regions.iter().flat_map(|leader_region| query.ranges.within(&leader_region.view.region.range));
         let ranges = RangeSet::from_iter(ranges);
         let writes_ended = pin!(self.wait_for_writes(query, &ranges));
-        if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
+        if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(IN_FLIGHT_WRITE_TIMEOUT)).await {
             // Leave out the regions that still have a write in flight.
-            led_regions.retain(|led_region| {
-                self.inner.concurrency.in_flight_in(&led_region.view.region.range, query.until).is_none()
+            led_regions.retain(|leader_region| {
+                self.inner.concurrency.in_flight_in(&leader_region.view.region.range, query.until).is_none()
             });
         }
 
@@ -126,13 +126,15 @@ impl RequestContext<'_> {
         let mut snapshot = store.engine_snapshot();
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
-        led_regions.retain(|led_region| {
-            store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))
+        led_regions.retain(|leader_region| {
+            store
+                .replica_view(leader_region.view.region.id)
+                .is_some_and(|now| is_same_leader(&leader_region.view, &now))
         });
 
-        let regions = Vec::from_iter(led_regions.iter().map(|led_region| &led_region.view.region.range));
+        let regions = Vec::from_iter(led_regions.iter().map(|leader_region| &leader_region.view.region.range));
         let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
-        for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
+        for (page, LeaderRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
             page.region_id = view.region.id.0;
             page.term = view.term.0;
             page.voters = voters;
@@ -145,20 +147,20 @@ impl RequestContext<'_> {
         Ok(FeedResponse { pages, hibernating, error: None })
     }
 
-    fn led_region(&self, view: Arc<ReplicaView>) -> Option<LedRegion> {
+    fn leader_region(&self, view: Arc<ReplicaView>) -> Option<LeaderRegion> {
         if view.role != Role::Leader || !view.serves || view.merging {
             return None;
         }
 
         let target = Target { region: view.region.id, epoch: view.region.epoch, term: Some(view.term) };
         if self.inner.store.leased(&target).is_some() {
-            return Some(LedRegion { view, voters: Vec::new() });
+            return Some(LeaderRegion { view, voters: Vec::new() });
         }
 
         // A hibernating leader has applied its whole log, and is in no joint state.
         let voters = view.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let voters = Vec::from_iter(voters.map(|peer| peer.store.0));
-        (view.asleep && !voters.is_empty()).then_some(LedRegion { view, voters })
+        (view.asleep && !voters.is_empty()).then_some(LeaderRegion { view, voters })
     }
 
     /// Completes when `ranges` have no write in flight that may commit at or below the query's `until`.
@@ -178,12 +180,12 @@ impl RequestContext<'_> {
         }
 
         let index = &self.inner.caches.feed;
-        for _ in 0..LOCK_POLLS {
+        for _ in 0..MAX_LOCK_POLLS {
             let is_blocked = index.lock().locks().blocks(query, ranges);
             if !is_blocked {
                 break;
             }
-            self.inner.clock.sleep(LOCK_POLL).await;
+            self.inner.clock.sleep(LOCK_POLL_INTERVAL).await;
         }
         index.lock().locks().hints(query)
     }

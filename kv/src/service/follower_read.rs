@@ -42,7 +42,7 @@ use super::{
 
 /// How far the timestamp published for follower reads lags behind PD's time. Without the lag, publishing it would push
 /// concurrent writes to later timestamps.
-const LAG: Duration = Duration::from_secs(1);
+const RESOLVED_TS_LAG: Duration = Duration::from_secs(1);
 /// The interval at which the timestamp for follower reads is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -93,7 +93,8 @@ impl Service {
 
         // As in a read, `max_ts` is raised before the writes in flight are looked at.
         let raises_max_ts = !inner.planted_bug.has(Planted::ResolveWithoutMaxTs);
-        let lagging_ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
+        let lagging_ts =
+            Timestamp::new(now.physical_ms().saturating_sub(RESOLVED_TS_LAG.as_millis() as u64), now.logical());
         let ts = if raises_max_ts { lagging_ts } else { now };
         if raises_max_ts {
             inner.concurrency.raise(ts);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::latch::{CommandId, KeySet, Latches};
 
 /// A command with this many keys takes their latches as one set.
-const BULK_KEYS: usize = if cfg!(test) { 3 } else { 256 };
+const MIN_BULK_COMMAND_KEYS: usize = if cfg!(test) { 3 } else { 256 };
 
 /// The latches of a store, with the commands that wait for them.
 pub(super) struct LatchTable {
@@ -19,7 +19,7 @@ pub(super) struct LatchTable {
 struct State {
     latches: Latches,
     waiters: BTreeMap<CommandId, oneshot::Sender<()>>,
-    next: CommandId,
+    next_command_id: CommandId,
 }
 
 /// A command's latches, held or queued for. Dropping it releases them.
@@ -30,13 +30,13 @@ pub(super) struct LatchGuard {
 
 impl LatchTable {
     pub(super) fn new() -> Arc<Self> {
-        let state = State { latches: Latches::default(), waiters: BTreeMap::new(), next: 1 };
+        let state = State { latches: Latches::default(), waiters: BTreeMap::new(), next_command_id: 1 };
         Arc::new(LatchTable { state: Mutex::new(state) })
     }
 
     /// Takes the latches of `keys`, after all commands that requested one of them earlier.
-    pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
-        let bulk_keys = (keys.len() >= BULK_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
+    pub(super) async fn acquire(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
+        let bulk_keys = (keys.len() >= MIN_BULK_COMMAND_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
         self.queue(move |latches, id| {
             if bulk_keys.is_some() {
                 latches.acquire_bulk(id, bulk_keys)
@@ -48,22 +48,22 @@ impl LatchTable {
     }
 
     /// Takes a latch that excludes all other commands, whatever their keys.
-    pub(super) async fn take_all(self: &Arc<Self>) -> LatchGuard {
+    pub(super) async fn acquire_all(self: &Arc<Self>) -> LatchGuard {
         self.queue(|latches, id| latches.acquire_bulk(id, None)).await
     }
 
     /// Returns a range of ids: all commands below it have ended, and those from its end on have not begun.
     pub(super) fn unfinished_commands(&self) -> Range<CommandId> {
         let state = self.state.lock();
-        state.latches.oldest_command().unwrap_or(state.next)..state.next
+        state.latches.oldest_command().unwrap_or(state.next_command_id)..state.next_command_id
     }
 
     /// Registers a command, and waits for its latches unless `acquire` gets them at once.
     async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {
         let (latch_guard, wakeup) = {
             let mut state = self.state.lock();
-            let id = state.next;
-            state.next += 1;
+            let id = state.next_command_id;
+            state.next_command_id += 1;
             // The guard exists before the wait, so that a cancelled command leaves the queues.
             let latch_guard = LatchGuard { table: self.clone(), id };
             if acquire(&mut state.latches, id) {

@@ -50,7 +50,7 @@ impl RequestContext<'_> {
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
         self.wait_for_grace_period(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(&[])).await?;
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
         // The zero byte makes the range's exclusive end the key just after `last`.
         let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
         self.wait_for_read_leases_in(&range).await?;

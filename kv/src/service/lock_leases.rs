@@ -46,7 +46,7 @@ struct Handover {
 #[derive(Default)]
 pub(super) struct Handovers {
     recent: Mutex<VecDeque<Handover>>,
-    arrival: Notify,
+    handover_arrived: Notify,
 }
 
 impl Handovers {
@@ -54,7 +54,7 @@ impl Handovers {
         let mut recent = self.recent.lock();
         recent.truncate(MAX_HANDOVERS - 1);
         recent.push_front(handover);
-        self.arrival.notify_waiters();
+        self.handover_arrived.notify_waiters();
     }
 
     fn leases_end(&self, region: &Region, term: Term) -> Option<Instant> {
@@ -129,7 +129,7 @@ impl RequestContext<'_> {
         let is_affected = |range: &KeyRange| keys.iter().any(|key| range.contains(key));
         loop {
             // Listen before the check, so that a handover that arrives in between is not missed.
-            let handover = pin!(inner.row_locks.handovers.arrival.notified());
+            let handover = pin!(inner.row_locks.handovers.handover_arrived.notified());
             let remaining =
                 inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
             if remaining.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {

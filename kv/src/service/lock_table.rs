@@ -32,10 +32,10 @@ pub(super) struct RowLockTable {
     is_reporting: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
     pub(super) handovers: super::lock_leases::Handovers,
-    pub(super) durable: super::locking::DurableLockRegions,
+    pub(super) durable_lock_regions: super::locking::DurableLockRegions,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
-    spawn: Arc<dyn Spawn>,
+    spawner: Arc<dyn Spawn>,
 }
 
 #[derive(Default)]
@@ -91,17 +91,17 @@ pub(super) struct ReleaseOnApply {
 }
 
 impl RowLockTable {
-    pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
+    pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawner: Arc<dyn Spawn>) -> Arc<Self> {
         Arc::new(RowLockTable {
             state: Mutex::default(),
             count: AtomicUsize::new(0),
             is_reporting: AtomicBool::new(false),
             wait_counts: Default::default(),
             handovers: Default::default(),
-            durable: Default::default(),
+            durable_lock_regions: Default::default(),
             pd,
             clock,
-            spawn,
+            spawner,
         })
     }
 
@@ -370,7 +370,7 @@ impl RowLockTable {
                 }
             }
         };
-        self.spawn.spawn(report.boxed());
+        self.spawner.spawn(report.boxed());
     }
 
     /// Resolves a deadlock, normally by ending the victim's wait with an error.

@@ -45,7 +45,7 @@ use crate::{
     Reply,
     mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
     planted::Planted,
-    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter, comes_with_lease},
+    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter, is_leased_mode},
 };
 
 use super::{
@@ -57,10 +57,10 @@ use super::{
 /// Maximum number of rows in one request.
 const MAX_LOCK_KEYS: usize = 4096;
 /// Maximum number of locks that a store returns when asked to list them. The list must fit into one message.
-const MAX_LISTED: usize = 10_000;
+const MAX_LISTED_LOCKS: usize = 10_000;
 /// When a transaction waits for many others to end, only this many are reported to deadlock detection. A deadlock with
 /// one of the rest is found later, once some of the reported transactions have ended.
-const MAX_AWAITED: usize = 1_000;
+const MAX_AWAITED_TXNS: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
 const PREWRITE_WAIT: Duration = Duration::from_millis(50);
@@ -222,7 +222,7 @@ impl RequestContext<'_> {
     ) -> Result<LockRowsResponse, RegionError> {
         let mut last_conflict = None;
         loop {
-            if comes_with_lease(request.mode()) {
+            if is_leased_mode(request.mode()) {
                 self.inner.row_locks.start_lease(Timestamp(request.start_ts));
             }
             let decided_commits = self.inner.caches.decided_commits.of_keys(&request.keys);
@@ -387,7 +387,7 @@ impl RequestContext<'_> {
                 return Ok(RowLockOutcome::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
             LockAttempt::Gated | LockAttempt::Packed(_) => {
-                clock.sleep(super::quiesce::POLL).await;
+                clock.sleep(super::quiesce::INITIAL_POLL_INTERVAL).await;
                 return Ok(RowLockOutcome::Waiting);
             }
             // As in PostgreSQL, a request to lock an existing row skips the queue if it conflicts with no holder. A
@@ -451,7 +451,8 @@ impl RequestContext<'_> {
             keys_to_latch.to_mut().retain(|key| commit.keys.binary_search(key).is_err());
         }
 
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(&keys_to_latch)).await?;
+        let latch_guard =
+            self.before_deadline("waiting for latches", self.inner.latches.acquire(&keys_to_latch)).await?;
         let snapshot = self.snapshot().await?;
 
         // If the term has changed, another store may have led in between, and the row locks are void.
@@ -543,7 +544,7 @@ impl RequestContext<'_> {
                 self.inner.row_locks.downgrade(owner, &request.keys, request.mode(), request.downgrades)
             }
             RowLocksAction::List => {
-                let locks = self.inner.row_locks.list(MAX_LISTED);
+                let locks = self.inner.row_locks.list(MAX_LISTED_LOCKS);
                 return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
@@ -579,7 +580,7 @@ impl RequestContext<'_> {
         let row_locks = &self.inner.row_locks;
         let clock = &self.inner.clock;
         let owner = Timestamp(request.start_ts);
-        let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED).map(Timestamp).collect();
+        let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED_TXNS).map(Timestamp).collect();
         let waiter = Waiter { label: request.label, twin: Timestamp(request.twin) };
         let txn_wait = request.keys.first().and_then(|key| row_locks.register_txn_wait(owner, key, others, waiter));
 

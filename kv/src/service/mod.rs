@@ -99,7 +99,7 @@ pub use sequence::SequenceFlushGuard;
 const BUSY_BACKOFF_MS: u64 = 20;
 /// How long a request waits here for an election or a merge to finish: several times their normal duration. The wait is
 /// bounded because this replica may be cut off from its group, and the client should then ask another.
-const SETTLING_PATIENCE: Duration = Duration::from_millis(20);
+const ELECTION_OR_MERGE_WAIT: Duration = Duration::from_millis(20);
 /// The timeout of a request that specifies no deadline.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
 /// The upper limit on a request's timeout.
@@ -127,7 +127,7 @@ pub struct Service {
 struct Inner {
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
-    spawn: Arc<dyn Spawn>,
+    spawner: Arc<dyn Spawn>,
     pushdown_scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
     node: NodeServices,
@@ -170,17 +170,17 @@ impl Service {
         store: Arc<dyn RegionStore>,
         pd: Arc<dyn Pd>,
         clock: Arc<dyn Clock>,
-        spawn: Arc<dyn Spawn>,
+        spawner: Arc<dyn Spawn>,
         scan: Option<Arc<dyn StoreScan>>,
     ) -> Self {
-        let row_locks = RowLockTable::new(pd.clone(), clock.clone(), spawn.clone());
+        let row_locks = RowLockTable::new(pd.clone(), clock.clone(), spawner.clone());
         let caches = Arc::<Caches>::default();
         store.observe(caches.clone());
 
         let inner = Inner {
             store,
             clock: clock.clone(),
-            spawn,
+            spawner,
             pushdown_scan: scan,
             caches,
             node: NodeServices::default(),
@@ -425,7 +425,7 @@ impl RequestContext<'_> {
         if let Some(Err(error)) = &attempt
             && error.is_passing()
         {
-            let patience = self.deadline.since(self.inner.clock.now()).min(SETTLING_PATIENCE);
+            let patience = self.deadline.since(self.inner.clock.now()).min(ELECTION_OR_MERGE_WAIT);
             let settled = store.settled(self.target.region);
             if let Either::Right(_) = select(settled, self.inner.clock.sleep(patience)).await {
                 tracing::debug!(region = self.target.region.0, %error, "it does not settle");

@@ -14,7 +14,7 @@ use crate::{Clock, Pd, PdError};
 
 /// How far a timestamp may exceed the extrapolated PD time before PD is asked again. Bounds how far a forged timestamp
 /// can push a commit into the future.
-const SLACK: Duration = Duration::from_millis(20);
+const MAX_TS_AHEAD_OF_ESTIMATE: Duration = Duration::from_millis(20);
 
 /// A store's estimate of PD's current timestamp: the last one received, plus the time elapsed since.
 pub(super) struct PdTimeEstimator {
@@ -60,7 +60,7 @@ impl PdTimeEstimator {
         if ts <= newest_ts {
             return true;
         }
-        let elapsed = self.clock.now().since(requested_at) + SLACK;
+        let elapsed = self.clock.now().since(requested_at) + MAX_TS_AHEAD_OF_ESTIMATE;
         newest_ts != Timestamp::ZERO && ts.physical_ms() <= newest_ts.physical_ms() + elapsed.as_millis() as u64
     }
 }

@@ -18,7 +18,7 @@ use crate::{RegionStore, Spawn};
 /// its latches and in-memory locks. Releasing them early would let the next write miss this one.
 pub(super) struct Proposal {
     future: Option<BoxFuture<'static, Result<(), ProposeError>>>,
-    spawn: Arc<dyn Spawn>,
+    spawner: Arc<dyn Spawn>,
 }
 
 impl Proposal {
@@ -26,7 +26,7 @@ impl Proposal {
     /// closure should own the latches and other guards that must be held until then.
     pub(super) fn start(
         store: Arc<dyn RegionStore>,
-        spawn: Arc<dyn Spawn>,
+        spawner: Arc<dyn Spawn>,
         target: Target,
         batch: Batch,
         on_outcome: impl FnOnce(bool) + Send + 'static,
@@ -36,7 +36,7 @@ impl Proposal {
             on_outcome(result.is_ok());
             result
         };
-        Proposal { future: Some(future.boxed()), spawn }
+        Proposal { future: Some(future.boxed()), spawner }
     }
 }
 
@@ -56,7 +56,7 @@ impl Future for Proposal {
 impl Drop for Proposal {
     fn drop(&mut self) {
         if let Some(future) = self.future.take() {
-            self.spawn.spawn(future.map(|_| ()).boxed());
+            self.spawner.spawn(future.map(|_| ()).boxed());
         }
     }
 }

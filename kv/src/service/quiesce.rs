@@ -14,9 +14,9 @@ use super::{Service, lock_table::RowLockTable};
 
 /// The initial polling interval while a leader transfer waits for a region's row locks to be released. Lock requests
 /// that are refused during this time also pause this long.
-pub(super) const POLL: Duration = Duration::from_millis(2);
+pub(super) const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a leader transfer waits for the region's current lock owners to finish, before it is given up.
-const OWNERS_TIMEOUT: Duration = Duration::from_millis(500);
+const LOCK_OWNERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a leader transfer may block new transactions from locking rows while it waits for the remaining locks.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -39,7 +39,7 @@ impl Service {
         // Block nobody while the current owners finish: one of them may run for long.
         let row_locks = &self.inner.row_locks;
         let first_owners = row_locks.owners_in(&region.range);
-        self.poll_until(OWNERS_TIMEOUT, || row_locks.owners_in(&region.range).is_disjoint(&first_owners)).await?;
+        self.poll_until(LOCK_OWNERS_TIMEOUT, || row_locks.owners_in(&region.range).is_disjoint(&first_owners)).await?;
 
         // The guard exists before the drain begins, so that a timeout ends the drain too.
         let guard = QuiesceGuard { row_locks: row_locks.clone(), region: region.id };
@@ -50,7 +50,7 @@ impl Service {
     /// Waits until `condition` holds. Returns `None` after `timeout`.
     async fn poll_until(&self, timeout: Duration, condition: impl Fn() -> bool) -> Option<()> {
         let clock = &self.inner.clock;
-        let mut pause = POLL;
+        let mut pause = INITIAL_POLL_INTERVAL;
         let until = clock.now() + timeout;
         while !condition() {
             if clock.now() >= until {
@@ -58,7 +58,7 @@ impl Service {
             }
             clock.sleep(pause).await;
             // Lengthen the pause, because checking many locks takes milliseconds.
-            pause += POLL;
+            pause += INITIAL_POLL_INTERVAL;
         }
         Some(())
     }

@@ -12,7 +12,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     RequestContext,
-    caches::{CachedValues, cache_fill::MISSES_OF_A_REQUEST},
+    caches::{CachedValues, cache_fill::MAX_FILLS_PER_REQUEST},
     check_keys,
 };
 use crate::{
@@ -93,7 +93,7 @@ impl RequestContext<'_> {
         let commits = self.inner.caches.decided_commits.timestamps();
         let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
-        let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
+        let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MAX_FILLS_PER_REQUEST));
         let pairs = match self.read_keys(&snapshot, request.keys, cached, version_ts, &bypass) {
             Ok(Ok(pairs)) => pairs,
             Ok(Err(error)) => return Ok(get_error_reply(error)),

@@ -36,7 +36,7 @@ const MAX_IN_FLIGHT_BYTES: usize = 8 << 10;
 /// How long a read waits for its replica to apply the read index: enough for a few log syncs.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(25);
 /// How long a replica is not waited for after such a timeout.
-const LAG_PAUSE: Duration = Duration::from_millis(500);
+const LAGGING_REPLICA_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Starts to renew the lease of a hibernating region that this store leads, ahead of a read.
@@ -146,7 +146,7 @@ impl RequestContext<'_> {
             let now = inner.clock.now();
             let mut lagging = inner.follower_reads.lagging_until.lock();
             lagging.retain(|_, until| now < *until);
-            lagging.insert(region, now + LAG_PAUSE);
+            lagging.insert(region, now + LAGGING_REPLICA_BACKOFF);
         }
 
         inner.store.applied_snapshot(&self.target, index)

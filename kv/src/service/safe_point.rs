@@ -39,7 +39,7 @@ pub(super) struct SafePointLease {
     collect_below: AtomicU64,
     /// The end of the lease on the safe point, in nanoseconds of the monotonic clock. Until then, PD lets no version
     /// that is visible at `min_accepted_ts` be garbage-collected.
-    good_until: AtomicU64,
+    lease_end_nanos: AtomicU64,
     /// Held while the lease is renewed at PD, so that concurrent callers share one request.
     renewal_mutex: tokio::sync::Mutex<()>,
     prewrites: Arc<InFlightPrewrites>,
@@ -59,7 +59,7 @@ impl SafePointLease {
             clock,
             refuse_below: AtomicU64::default(),
             collect_below: AtomicU64::default(),
-            good_until: AtomicU64::default(),
+            lease_end_nanos: AtomicU64::default(),
             renewal_mutex: tokio::sync::Mutex::default(),
             prewrites: Arc::default(),
         }
@@ -83,7 +83,7 @@ impl SafePointLease {
         self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
         let length = Duration::from_millis(grant.lease_ms);
         let until = requested_at + (length - length / DRIFT_DIVISOR);
-        self.good_until.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
+        self.lease_end_nanos.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
     /// Makes the store refuse timestamps below `to`, a GC safe point that PD has stored durably.
@@ -109,7 +109,7 @@ impl SafePointLease {
     }
 
     fn is_valid(&self) -> bool {
-        (self.clock.now().0.as_nanos() as u64) < self.good_until.load(Ordering::SeqCst)
+        (self.clock.now().0.as_nanos() as u64) < self.lease_end_nanos.load(Ordering::SeqCst)
     }
 
     async fn renew(&self) -> Result<(), PdError> {

@@ -34,7 +34,7 @@ use crate::{
 /// The number of sequences that a store keeps in memory. Those beyond it are flushed at the next tick.
 const MAX_SEQUENCES: usize = 20_000;
 /// The interval of a store's care for its sequences. It is shorter than the time after which a region hibernates.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its last draw a sequence keeps its reserve, and its region the lease. PostgreSQL's checkpoints end
 /// its reserves at the same interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -145,7 +145,7 @@ impl Inner {
         table.entries.insert(sequence.key.clone(), Entry { sequence: sequence.clone(), target, expires_at });
         if !table.is_ticking {
             table.is_ticking = true;
-            self.spawn.spawn(self.clone().tick_sequences().boxed());
+            self.spawner.spawn(self.clone().tick_sequences().boxed());
         }
         sequence
     }
@@ -153,7 +153,7 @@ impl Inner {
     /// Keeps the regions of sequences awake, and evicts idle sequences, until the store has none in memory.
     async fn tick_sequences(self: Arc<Self>) {
         loop {
-            self.clock.sleep(TICK).await;
+            self.clock.sleep(TICK_INTERVAL).await;
 
             let now = self.clock.now();
             let mut targets = BTreeMap::new();
@@ -218,7 +218,7 @@ impl Inner {
         let Some(write) = sequence.allocator.lock().refill(0, keeps_reserve) else { return };
 
         let inner = self.clone();
-        self.spawn.spawn(Box::pin(async move {
+        self.spawner.spawn(Box::pin(async move {
             let context = inner.task_context(target, inner.clock.now() + DEFAULT_DEADLINE);
             if let Err(error) = context.write_sequence(&sequence, write).await {
                 tracing::debug!(?error, "the reserve of a sequence was not refilled");
@@ -276,7 +276,9 @@ impl RequestContext<'_> {
         let mark = PathMark::now();
         let (sender, receiver) = oneshot::channel();
         let task = async move { inner.task_context(target, deadline).load_and_serve(&sequence, &request).await };
-        self.inner.spawn.spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
+        self.inner
+            .spawner
+            .spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
 
         let (result, round_trips) =
             receiver.await.map_err(|_| RegionError::server_busy("a store that stops", BUSY_BACKOFF_MS))?;

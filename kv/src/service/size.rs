@@ -11,7 +11,7 @@ use crate::{Reply, mvcc::MvccError};
 
 /// If the engine estimates a range below this many bytes, the range is read to get its exact size. The estimate is poor
 /// for small ranges, because it counts only whole SST blocks and omits memtables.
-const READ_BYTES: u64 = 4 << 20;
+const EXACT_SIZE_THRESHOLD_BYTES: u64 = 4 << 20;
 
 impl RequestContext<'_> {
     pub(super) async fn size(&self, request: SizeRequest) -> Result<Reply, RegionError> {
@@ -21,16 +21,16 @@ impl RequestContext<'_> {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
 
-        let response = match self.bytes_of(&*snapshot.engine, &range) {
+        let response = match self.range_bytes(&*snapshot.engine, &range) {
             Ok(bytes) => SizeResponse { bytes, error: None },
             Err(fault) => SizeResponse { bytes: 0, error: Some(fault.into()) },
         };
         Ok(reply(Body::Size(response)))
     }
 
-    fn bytes_of(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
+    fn range_bytes(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
         let estimate = self.inner.store.approximate_bytes(range)?;
-        if estimate >= READ_BYTES {
+        if estimate >= EXACT_SIZE_THRESHOLD_BYTES {
             return Ok(estimate);
         }
 
@@ -38,7 +38,7 @@ impl RequestContext<'_> {
         for cf in [Cf::Data, Cf::Lock] {
             let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
             let mut is_valid = cursor.seek_to_first()?;
-            while is_valid && bytes < READ_BYTES {
+            while is_valid && bytes < EXACT_SIZE_THRESHOLD_BYTES {
                 bytes += (cursor.key().len() + cursor.value().len()) as u64;
                 is_valid = cursor.next()?;
             }

@@ -16,7 +16,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     RequestContext,
-    caches::cache_fill::MISSES_OF_A_REQUEST,
+    caches::cache_fill::MAX_FILLS_PER_REQUEST,
     read::{bypassed_locks, page_reply, reply, scan_error_reply, spec},
 };
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
 /// Maximum number of spans that one request reads.
 const MAX_SPANS: usize = 4096;
 /// The initial capacity of a response's buffer: a few dozen index entries.
-const FIRST_BYTES: usize = 2048;
+const INITIAL_BUFFER_BYTES: usize = 2048;
 
 /// The scan results of one request, one page of rows for each key range, while they are being built.
 struct SpanPages {
@@ -56,7 +56,7 @@ impl SpanPages {
             bypassed_locks,
             keys_only,
             uses_cache: true,
-            buffer: Vec::with_capacity(FIRST_BYTES),
+            buffer: Vec::with_capacity(INITIAL_BUFFER_BYTES),
             bytes: 0,
             rows: 0,
             has_large_value: false,
@@ -306,7 +306,7 @@ impl RequestContext<'_> {
 
         pages.missed_spans += 1;
         let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
-        if pages.uses_cache && is_short && pages.missed_spans <= MISSES_OF_A_REQUEST {
+        if pages.uses_cache && is_short && pages.missed_spans <= MAX_FILLS_PER_REQUEST {
             match &end {
                 PageEnd::Done => self.cache_span(&rest.start, &rest.end, spec.read_ts),
                 PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end, spec.read_ts),

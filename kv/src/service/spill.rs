@@ -26,13 +26,13 @@ use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedS
 const MAX_LOCKS: usize = 1024;
 /// Maximum number of records examined for one request. Bounds the search in a range where other transactions have many
 /// locks.
-const MAX_VISITED: usize = 16_384;
+const MAX_VISITED_RECORDS: usize = 16_384;
 /// A resolve takes no further run once its runs have this many keys.
-const UNPACK_KEYS: usize = 8192;
+const MAX_UNPACK_KEYS: usize = 8192;
 /// A resolve takes no further run once its runs have this many bytes.
-const UNPACK_BYTES: usize = 512 << 10;
-/// `UNPACK_KEYS` for a resolve that gives way to other transactions, whose writes wait for its engine batch.
-const PACED_UNPACK_KEYS: usize = 512;
+const MAX_UNPACK_BYTES: usize = 512 << 10;
+/// `MAX_UNPACK_KEYS` for a resolve that gives way to other transactions, whose writes wait for its engine batch.
+const MAX_PACED_UNPACK_KEYS: usize = 512;
 
 impl RequestContext<'_> {
     /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `latched`.
@@ -58,7 +58,7 @@ impl RequestContext<'_> {
         let scope = lock_scope_of(&latched.snapshot);
         // Mark the region before the lock is written, so that no request can skip the search for it.
         if request.mutations.iter().any(durable_row_lock::is_mutation) {
-            self.inner.row_locks.durable.insert(scope.region);
+            self.inner.row_locks.durable_lock_regions.insert(scope.region);
         }
 
         let blocker = |key: &[u8], kind| self.row_blocker(key, kind, owner, scope);
@@ -76,7 +76,7 @@ impl RequestContext<'_> {
 
         self.propose_and_release(latched, batch, None, None).await?;
         if is_paced {
-            self.rest_after(BulkWork::Spill, started_at, keys.len()).await;
+            self.pause_after(BulkWork::Spill, started_at, keys.len()).await;
         }
         Ok(PrewriteResponse { is_paced, ..response })
     }
@@ -137,9 +137,9 @@ impl RequestContext<'_> {
             return Err(RegionError::key_not_in_region(&range.start, region));
         }
 
-        let max_keys = if is_paced { PACED_UNPACK_KEYS } else { UNPACK_KEYS };
+        let max_keys = if is_paced { MAX_PACED_UNPACK_KEYS } else { MAX_UNPACK_KEYS };
         let search = match keys_of_runs(&reader, start_ts, &range, &region.range, max_keys) {
-            Ok(keys) if keys.is_empty() && limit > 0 => reader.own_locks(start_ts, &range, limit, MAX_VISITED),
+            Ok(keys) if keys.is_empty() && limit > 0 => reader.own_locks(start_ts, &range, limit, MAX_VISITED_RECORDS),
             // The range may have more locks anywhere, so it resumes at its start.
             Ok(keys) => Ok((keys, Some(range.start.clone()))),
             Err(fault) => Err(fault),
@@ -183,13 +183,13 @@ impl RequestContext<'_> {
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS, MAX_VISITED);
+        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS, MAX_VISITED_RECORDS);
         Ok(page.map(|(keys, resume)| (keys, resume.unwrap_or_default())))
     }
 }
 
 /// Returns the keys in `region_range` of a transaction's runs that overlap `range`. Takes whole runs, until they have
-/// `max_keys` keys or [`UNPACK_BYTES`].
+/// `max_keys` keys or [`MAX_UNPACK_BYTES`].
 fn keys_of_runs(
     reader: &Reader<'_>,
     start_ts: Timestamp,
@@ -206,7 +206,7 @@ fn keys_of_runs(
     let mut keys = Vec::new();
     let mut bytes = 0;
     while keys.len() < max_keys
-        && bytes < UNPACK_BYTES
+        && bytes < MAX_UNPACK_BYTES
         && let Some(run) = runs.next().transpose()?
     {
         keys.extend(run.keys().filter(|key| region_range.contains(key)));

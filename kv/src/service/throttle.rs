@@ -15,7 +15,7 @@ use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
 /// store's memory.
 const MAX_IN_FLIGHT: usize = 10_000;
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
-const LEAST_DELAY: Duration = Duration::from_millis(1);
+const MIN_DELAY: Duration = Duration::from_millis(1);
 
 /// A store's count of running requests, and its flow control.
 #[derive(Default)]
@@ -69,11 +69,11 @@ impl Inner {
 
 impl RequestContext<'_> {
     /// Leaves the store to other transactions, after paced `work` on `keys` keys since `started_at`.
-    pub(super) async fn rest_after(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
+    pub(super) async fn pause_after(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
         let now = self.inner.clock.now();
-        let rest = self.inner.throttle.control.lock().rest_after(now, work, now.since(started_at), keys);
-        if rest >= LEAST_DELAY {
-            self.inner.clock.sleep(rest).await;
+        let pause = self.inner.throttle.control.lock().pause_after(now, work, now.since(started_at), keys);
+        if pause >= MIN_DELAY {
+            self.inner.clock.sleep(pause).await;
         }
     }
 
@@ -85,12 +85,12 @@ impl RequestContext<'_> {
         let debt = inner.store.compaction_debt();
         let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
         let delay = match replication {
-            Some(log) => control.lock().delay_large(inner.clock.now(), bytes, debt, (region, log)),
-            None if debt > 0 => control.lock().delay_small(inner.clock.now(), bytes, debt),
+            Some(log) => control.lock().large_write_delay(inner.clock.now(), bytes, debt, (region, log)),
+            None if debt > 0 => control.lock().small_write_delay(inner.clock.now(), bytes, debt),
             None => return,
         };
 
-        if delay >= LEAST_DELAY {
+        if delay >= MIN_DELAY {
             inner.throttle.delayed_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
             inner.clock.sleep(delay).await;
         }

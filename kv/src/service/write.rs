@@ -336,7 +336,7 @@ impl RequestContext<'_> {
             self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await?;
 
         if is_paced {
-            self.rest_after(BulkWork::Resolve, started_at, request.keys.len()).await;
+            self.pause_after(BulkWork::Resolve, started_at, request.keys.len()).await;
         }
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
@@ -356,7 +356,7 @@ impl RequestContext<'_> {
 
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take_all()).await?;
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -403,7 +403,7 @@ impl RequestContext<'_> {
     /// Takes the latches of the sorted `keys`, and then a snapshot, which therefore has every earlier write of them.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
         debug_assert!(keys.is_sorted(), "the caller has checked the order of the keys");
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire(keys)).await?;
         let write_guard = self.begin_write()?;
         let snapshot = self.snapshot().await?;
 
@@ -471,7 +471,7 @@ impl RequestContext<'_> {
         let inner = self.inner;
         // The batch was computed in the snapshot's term. In a later one, another leader may have written in between.
         let target = Target { term: Some(snapshot.term), ..self.target };
-        let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, on_outcome);
+        let proposal = Proposal::start(inner.store.clone(), inner.spawner.clone(), target, batch, on_outcome);
 
         let mark = PathMark::now();
         let outcome = self.before_deadline("replicating", proposal).await;

@@ -18,7 +18,7 @@ pub const VERSION: u8 = 1;
 /// Maximum length of a namespace's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-const ESCAPED: u8 = 0xff;
+const ESCAPED_ZERO_MARKER: u8 = 0xff;
 const TERMINATOR: u8 = 0x01;
 
 /// The consistency guarantee of a namespace.
@@ -58,7 +58,7 @@ fn escape(bytes: &[u8], out: &mut BytesMut) {
     for &byte in bytes {
         out.put_u8(byte);
         if byte == 0 {
-            out.put_u8(ESCAPED);
+            out.put_u8(ESCAPED_ZERO_MARKER);
         }
     }
     out.put_slice(&[0, TERMINATOR]);
@@ -69,7 +69,7 @@ fn unescape(mut bytes: &[u8]) -> Option<Bytes> {
     loop {
         let (&byte, rest) = bytes.split_first()?;
         match (byte, rest.first()) {
-            (0, Some(&ESCAPED)) => {
+            (0, Some(&ESCAPED_ZERO_MARKER)) => {
                 out.put_u8(0);
                 bytes = &rest[1..];
             }

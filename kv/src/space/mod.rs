@@ -192,7 +192,7 @@ impl Namespaces {
         txn.insert(key, keys::encode_namespace(mode, keyspace))?;
         // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
         let make_retryable = |error| if matches!(error, Error::AlreadyExists { .. }) { Error::Aborted } else { error };
-        txn.commit(OWN_START).await.map_err(make_retryable)?;
+        txn.commit(COMMIT_OPTIONS).await.map_err(make_retryable)?;
         Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
@@ -264,7 +264,7 @@ impl Namespaces {
         for (key, value) in changes {
             put_or_delete(&txn, keys::encode(namespace.keyspace, key), value.as_deref())?;
         }
-        txn.commit(OWN_START).await.map(drop)
+        txn.commit(COMMIT_OPTIONS).await.map(drop)
     }
 
     /// Sets a key to `value` (`None` deletes it) if its value is `expected` (`None` means absent). Otherwise returns
@@ -301,7 +301,7 @@ impl Namespaces {
 
         let txn = if self.client.has_planted_bug(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
         put_or_delete(&txn, key.clone(), value.map(|value| &value[..]))?;
-        txn.commit(OWN_START).await?;
+        txn.commit(COMMIT_OPTIONS).await?;
         Ok(Ok(()))
     }
 
@@ -415,14 +415,14 @@ impl Namespaces {
                 txn.put(key, write.encode())?;
             }
         }
-        txn.commit(OWN_START).await?;
+        txn.commit(COMMIT_OPTIONS).await?;
         Ok(())
     }
 }
 
 /// The commit options of all namespace operations. They need no second timestamp from PD, because each operation has
 /// just fetched its start timestamp.
-const OWN_START: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
+const COMMIT_OPTIONS: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
 
 fn put_or_delete(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {
     match value {

@@ -64,7 +64,7 @@ fn key_error(kind: Kind) -> wire::KeyError {
 
 /// A commit of at least this many keys puts its short values into the Raft entry. Otherwise each replica copies
 /// them from the locks. Each such lookup runs in the store's Raft loop, and costs more than the bytes that it saves.
-const INLINE_VALUES_FROM_KEYS: usize = 4;
+const MIN_KEYS_TO_INLINE_VALUES: usize = 4;
 /// The longest value, in bytes, that a commit of several keys puts directly into its Raft entry. Each replica copies
 /// longer values from their locks.
 const SHORT_VALUE_BYTES: usize = 512;
@@ -79,7 +79,7 @@ fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp
 
     let version_key = codec::versioned(key, commit_ts);
     let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
-    let is_small_commit = key_count < INLINE_VALUES_FROM_KEYS;
+    let is_small_commit = key_count < MIN_KEYS_TO_INLINE_VALUES;
     // An entry of a run has no record of its own that a replica could copy the value from.
     let copies_from_lock = !lock.is_run_entry && (is_long || (lock.kind == WriteKind::Put && is_small_commit));
     if copies_from_lock {

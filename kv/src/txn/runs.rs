@@ -24,11 +24,11 @@ use crate::{
 };
 
 /// Maximum number of runs that span one key. A look-up of the key reads them all.
-const MAX_DEPTH: usize = 16;
+const MAX_OVERLAPPING_RUNS: usize = 16;
 /// A lock with a longer value and history, in bytes, stays single. Its commit copies the value anyway.
 pub(super) const MAX_PAYLOAD_BYTES: usize = 2 << 10;
 /// A spill ends its batch once it dissolves this many runs, each of which may become a thousand records.
-pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_DEPTH;
+pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_OVERLAPPING_RUNS;
 /// Fewer locks than this make no run.
 const MIN_ENTRIES: usize = 2;
 
@@ -52,23 +52,23 @@ impl<'a> From<&'a Mutation> for NewLock<'a> {
 pub(super) struct RunPacker<'a> {
     request: &'a PrewriteRequest,
     /// The part of each lock that follows [`lock::run_header`], one after the other.
-    tails: Vec<u8>,
-    /// The ascending keys, each with its part of `tails`.
+    lock_suffixes: Vec<u8>,
+    /// The ascending keys, each with its part of `lock_suffixes`.
     entries: Vec<(&'a [u8], std::ops::Range<usize>)>,
 }
 
 impl<'a> RunPacker<'a> {
     pub(super) fn new(request: &'a PrewriteRequest) -> Self {
-        RunPacker { request, tails: Vec::new(), entries: Vec::new() }
+        RunPacker { request, lock_suffixes: Vec::new(), entries: Vec::new() }
     }
 
     pub(super) fn push(&mut self, key: &'a [u8], lock: NewLock<'_>) {
-        let start = self.tails.len();
+        let start = self.lock_suffixes.len();
         let start_ts = Timestamp(self.request.start_ts);
-        self.tails.extend_from_slice(&lock.generation.to_be_bytes());
+        self.lock_suffixes.extend_from_slice(&lock.generation.to_be_bytes());
         let value = if lock.kind == WriteKind::Put { lock.value } else { &[] };
-        version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.tails);
-        self.entries.push((key, start..self.tails.len()));
+        version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.lock_suffixes);
+        self.entries.push((key, start..self.lock_suffixes.len()));
     }
 
     /// Adds the locks to `batch`: in runs where that is allowed and pays, and otherwise singly.
@@ -82,7 +82,7 @@ impl<'a> RunPacker<'a> {
         let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
 
         // The primary lock is always single, and so is a long one.
-        let locks = self.entries.into_iter().map(|(key, tail)| [key, &self.tails[tail]]);
+        let locks = self.entries.into_iter().map(|(key, tail)| [key, &self.lock_suffixes[tail]]);
         let (entries, mut singles): (Vec<_>, Vec<_>) =
             locks.partition(|[key, tail]| tail.len() <= MAX_PAYLOAD_BYTES && *key != request.primary);
 
@@ -91,7 +91,7 @@ impl<'a> RunPacker<'a> {
             while let Some(run) = run::pack(id, &header, rest) {
                 let members = rest.split_off(..run.entry_count()).unwrap_or_default();
                 let [first_key, _] = members[0];
-                if members.len() >= MIN_ENTRIES && reader.runs().depth(first_key, &run.key) < MAX_DEPTH {
+                if members.len() >= MIN_ENTRIES && reader.runs().depth(first_key, &run.key) < MAX_OVERLAPPING_RUNS {
                     batch.put(Cf::Lock, run.key, run.record);
                 } else {
                     singles.extend(members);

@@ -47,9 +47,9 @@ use proto::{
 use crate::Error;
 
 /// Maximum number of keys in an async commit. The primary lock lists them all, and a resolver has to check each.
-const ASYNC_KEYS: usize = 256;
+const MAX_ASYNC_COMMIT_KEYS: usize = 256;
 /// Maximum total bytes of an async commit's keys, which the primary lock lists.
-const ASYNC_KEY_BYTES: usize = 16 << 10;
+const MAX_ASYNC_COMMIT_KEY_BYTES: usize = 16 << 10;
 
 /// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
@@ -245,7 +245,7 @@ pub struct Committer {
     /// The highest minimum commit timestamp of the locks written so far.
     min_commit_ts: Timestamp,
     /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
-    one_pc_lost: bool,
+    is_one_pc_response_lost: bool,
     /// Whether 1PC may be used if all keys are in one region.
     allows_one_pc: bool,
     next_id: SendId,
@@ -258,7 +258,7 @@ impl Committer {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
 
         let key_bytes: usize = mutations.iter().map(|mutation| mutation.key.len()).sum();
-        let fits_async_commit = mutations.len() <= ASYNC_KEYS && key_bytes <= ASYNC_KEY_BYTES;
+        let fits_async_commit = mutations.len() <= MAX_ASYNC_COMMIT_KEYS && key_bytes <= MAX_ASYNC_COMMIT_KEY_BYTES;
         let fallback_protocol = if fits_async_commit && allows_one_pc { Protocol::Async } else { Protocol::TwoPc };
         Committer {
             mutations,
@@ -271,7 +271,7 @@ impl Committer {
             has_reads,
             validated_ts: None,
             min_commit_ts: Timestamp::ZERO,
-            one_pc_lost: false,
+            is_one_pc_response_lost: false,
             allows_one_pc,
             next_id: 0,
         }
@@ -429,7 +429,7 @@ impl Committer {
                 let primary_run = self.prewritten_ranges.iter().position(|run| run.start == 0);
                 let run = self.prewritten_ranges.swap_remove(primary_run.expect("the primary is prewritten"));
 
-                let id = self.take_id();
+                let id = self.allocate_send_id();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
                 self.phase = Phase::Committing { id, run, commit_ts, attempts: 1, may_have_executed: false };
             }
@@ -523,14 +523,14 @@ impl Committer {
         }
     }
 
-    fn take_id(&mut self) -> SendId {
+    fn allocate_send_id(&mut self) -> SendId {
         self.next_id += 1;
         self.next_id
     }
 
     /// Emits the first prewrite of `run`, under a new id.
     fn prewrite(&mut self, run: MutationRange, protocol: Protocol, may_have_executed: bool, effects: &mut Vec<Effect>) {
-        let id = self.take_id();
+        let id = self.allocate_send_id();
         self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
 
         let validated = self.validated_ts;
@@ -543,7 +543,7 @@ impl Committer {
     fn resend(&mut self, id: SendId, pause: Option<Duration>, is_lost: bool, effects: &mut Vec<Effect>) {
         let Some(request) = self.pending.get_mut(&id) else { return };
         request.may_have_executed |= is_lost;
-        self.one_pc_lost |= is_lost && request.protocol == Protocol::OnePc;
+        self.is_one_pc_response_lost |= is_lost && request.protocol == Protocol::OnePc;
 
         let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: request.attempts, least });
         request.attempts += 1;
@@ -576,7 +576,7 @@ impl Committer {
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let pending = self.pending.values().map(|request| &request.range);
         let may_be_locked: usize = self.prewritten_ranges.iter().chain(pending).map(MutationRange::len).sum();
-        if self.one_pc_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
+        if self.is_one_pc_response_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
             return self.start_primary_check(error, None, effects);
         }
         self.abort(error, effects);

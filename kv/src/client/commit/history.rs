@@ -43,7 +43,7 @@ impl HistoryLog {
     }
 
     /// Returns the approximate memory use in bytes. `shared` bytes of values are counted with the write buffer.
-    pub(in crate::client) fn weight(&self, shared: usize) -> usize {
+    pub(in crate::client) fn memory_bytes(&self, shared: usize) -> usize {
         ENTRY_OVERHEAD * self.entries.len() + self.value_bytes.saturating_sub(shared)
     }
 

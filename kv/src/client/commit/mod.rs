@@ -31,7 +31,7 @@ use proto::{
 use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
 use super::{
     COMMIT_MEMORY, Client, Route, StoreReadCounts,
-    backoff::{Backoff, MANY_KEYS, timeout_after, write_timeout},
+    backoff::{Backoff, LARGE_WRITE_KEYS, attempt_timeout_after, write_timeout},
     locks::{held_locks::LockToVerify, resolver::LockResolveState},
     read::{unexpected_key_error, wrong_answer},
     route::{AttemptOutcome, Deadline},
@@ -45,12 +45,12 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 512 << 10;
 /// Maximum number of keys in one request, so that its Raft log entry does not delay later entries for long.
 pub(crate) const MAX_REQUEST_KEYS: usize = 2048;
 /// A transaction that writes at most this many keys resolves other transactions' locks one by one, not in batches.
-const FEW_KEYS: usize = 16;
+const MAX_POINT_WRITE_KEYS: usize = 16;
 /// Maximum number of concurrent requests of one commit.
-const MAX_PARALLEL: usize = 16;
+const MAX_PARALLEL_REQUESTS: usize = 16;
 /// Maximum number of concurrent requests of a large commit. More would only queue in the store's Raft loop, and delay
 /// Raft heartbeats.
-pub(crate) const MAX_PARALLEL_FULL: usize = 4;
+pub(crate) const MAX_PARALLEL_LARGE_REQUESTS: usize = 4;
 
 /// The parameters of one commit, shared by its requests.
 pub(crate) struct CommitJob {
@@ -77,7 +77,7 @@ pub(crate) struct CommitJob {
     /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads
     /// have no timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
-    pub(crate) known_reads: Arc<StoreReadCounts>,
+    pub(crate) known_read_counts: Arc<StoreReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
     pub(crate) spilled: bool,
@@ -163,7 +163,7 @@ impl Client {
     /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
     pub(super) fn leader_should_ask_pd(&self, mutations: &[Mutation]) -> bool {
         self.inner.pd.is_remote()
-            && mutations.len() < MANY_KEYS
+            && mutations.len() < LARGE_WRITE_KEYS
             && self.leaders_of(mutations).is_some_and(|leaders| leaders.len() == 1)
     }
 
@@ -184,7 +184,7 @@ impl Client {
 ///
 /// Commits prewrite all their regions in parallel, so they can deadlock. This timeout breaks every such deadlock,
 /// because in any cycle some transaction waits for a younger one.
-const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
+const YOUNGER_LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running request. A heartbeat yields `None`, because the committer does not learn of it.
 type PendingEffect = BoxFuture<'static, Option<Event>>;
@@ -206,7 +206,9 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut must_give_way = |lock: &LockRecord| {
         let now = client.inner.clock.now();
         let is_younger = lock.start_ts > driver.job.start_ts.0;
-        is_younger && now > *lock_first_seen.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
+        is_younger
+            && now
+                > *lock_first_seen.entry((lock.start_ts, lock.key.clone())).or_insert(now) + YOUNGER_LOCK_WAIT_TIMEOUT
     };
 
     let mut queue: VecDeque<Effect> = committer.step(Event::Start).into();
@@ -232,7 +234,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                     deadline = Deadline((grace_start + client.inner.config.outcome_grace).min(last_deadline));
                     in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed());
                 }
-                // Waiting while holding locks could deadlock; see `WAIT_FOR_YOUNGER`.
+                // Waiting while holding locks could deadlock; see `YOUNGER_LOCK_WAIT_TIMEOUT`.
                 Effect::ClearLock { id, lock } if committer.holds_locks() && must_give_way(&lock) => {
                     step(&mut committer, &mut queue, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
@@ -297,26 +299,26 @@ impl CommitDriver {
     }
 
     fn max_parallelism(&self) -> usize {
-        if self.mutations.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_FULL } else { MAX_PARALLEL }
+        if self.mutations.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_LARGE_REQUESTS } else { MAX_PARALLEL_REQUESTS }
     }
 
     async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.pause(repeat).await;
-                let timeout = write_timeout(run.len(), timeout_after(repeat.count));
+                let timeout = write_timeout(run.len(), attempt_timeout_after(repeat.count));
                 let result = self.prewrite(id, run, protocol, validated, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
             }
             Effect::Validate => Event::Validated(self.validate_before_prewrite(deadline).await),
             Effect::CommitPrimary { id, run, commit_ts, repeat } => {
                 self.pause(repeat).await;
-                let timeout = timeout_after(repeat.count);
+                let timeout = attempt_timeout_after(repeat.count);
                 let result = self.commit_primary(id, run, commit_ts, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
             }
             Effect::ClearLock { id, lock } => {
-                let is_small = self.mutations.len() <= FEW_KEYS;
+                let is_small = self.mutations.len() <= MAX_POINT_WRITE_KEYS;
                 let mut lock_wait =
                     if is_small { LockResolveState::for_point_write() } else { LockResolveState::for_bulk_write() };
                 match self.job.client.resolve_or_wait(&lock, &mut lock_wait, deadline).await {
@@ -327,7 +329,7 @@ impl CommitDriver {
             Effect::TakeTimestamp => Event::Timestamp(self.fetch_commit_ts(deadline).await),
             Effect::AskPrimary { repeat } => {
                 self.pause(repeat).await;
-                self.ask_primary(deadline).await
+                self.settle_by_primary_rollback(deadline).await
             }
             Effect::CommitRest { .. } | Effect::Rollback { .. } | Effect::Finish(_) => {
                 unreachable!("done by the loop itself")
@@ -377,7 +379,7 @@ impl CommitDriver {
             snapshot: reads.snapshot,
             commit_ts,
             holds_locks,
-            passes_prepared: true,
+            may_push_prepared: true,
         };
         match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
@@ -405,7 +407,7 @@ impl CommitDriver {
     async fn pause(&self, repeat: RetryState) {
         if repeat.count > 0 {
             let inner = &self.job.client.inner;
-            let pause = Backoff::ROUTING.nth(repeat.count, &inner.jitter).max(repeat.least);
+            let pause = Backoff::ROUTING.pause_before_retry(repeat.count, &inner.jitter).max(repeat.least);
             inner.clock.sleep(pause).await;
         }
     }
@@ -507,7 +509,7 @@ impl CommitDriver {
             needs_lock_lease: self.job.lock_lease_end.is_some(),
             lock_lease_end: self.lock_lease_end_on(route.store),
             leader_takes_floor: self.job.leader_takes_floor,
-            newest_reads: self.job.known_reads.get(&route.store).copied(),
+            newest_reads: self.job.known_read_counts.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
 
@@ -587,7 +589,7 @@ impl CommitDriver {
             Err(event) => return Ok(event),
         };
 
-        match commit_refusal(reply)? {
+        match parse_commit_reply(reply)? {
             None => Ok(Event::Committed(id)),
             Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
             Some(KeyErrorClass::TxnNotFound) => Err(Error::Aborted),
@@ -626,8 +628,8 @@ impl CommitDriver {
     }
 
     /// Settles an outcome that is in doubt. The rollback of the primary either reports the commit or prevents it.
-    async fn ask_primary(&self, deadline: Deadline) -> Event {
-        match self.roll_back_run(&(0..1), deadline).await {
+    async fn settle_by_primary_rollback(&self, deadline: Deadline) -> Event {
+        match self.roll_back_range(&(0..1), deadline).await {
             Ok(commit_ts) => Event::Outcome(commit_ts),
             Err(error) => {
                 tracing::debug!(start_ts = %self.job.start_ts, %error, "the primary does not tell the outcome");
@@ -637,7 +639,7 @@ impl CommitDriver {
     }
 
     /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
-    async fn roll_back_run(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
+    async fn roll_back_range(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
         let keys: Vec<Bytes> = self.mutations[run.clone()].iter().map(|mutation| mutation.key.clone()).collect();
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
         let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
@@ -656,8 +658,8 @@ impl CommitDriver {
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
     fn spawn_cleanup(&self, task: BoxFuture<'static, ()>) {
-        let spawn = &self.job.client.inner.spawn;
-        if self.mutations.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
+        let spawn = &self.job.client.inner.spawner;
+        if self.mutations.len() >= LARGE_WRITE_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
 
     fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
@@ -677,7 +679,7 @@ impl CommitDriver {
 
     async fn roll_back_all(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
         for part in self.split_into_batches(run, deadline).await? {
-            self.roll_back_run(&part, deadline).await?;
+            self.roll_back_range(&part, deadline).await?;
         }
         Ok(())
     }
@@ -690,7 +692,7 @@ impl CommitDriver {
         self.job.client.speculation_history().record_commit(self.job.start_ts, commit_ts);
         let driver = self.clone();
         let task = async move {
-            if let Err(error) = driver.commit_runs(runs, commit_ts).await {
+            if let Err(error) = driver.commit_ranges(runs, commit_ts).await {
                 // A transaction that runs into the remaining locks will see that the primary is committed, and commit
                 // them.
                 tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left to be resolved");
@@ -699,7 +701,7 @@ impl CommitDriver {
         self.spawn_cleanup(task.boxed());
     }
 
-    async fn commit_runs(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
+    async fn commit_ranges(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
         let deadline = self.job.client.deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
@@ -722,7 +724,7 @@ impl CommitDriver {
             let body = Body::Commit(CommitRequest { is_decided: true, ..self.commit_request(&head, commit_ts) });
             let attempt = self.job.client.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.job.client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
-            if let Some(refusal) = commit_refusal(reply)? {
+            if let Some(refusal) = parse_commit_reply(reply)? {
                 return Err(unexpected_key_error(refusal));
             }
             run.start = head.end;
@@ -753,7 +755,7 @@ impl CommitDriver {
     }
 }
 
-fn commit_refusal(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
+fn parse_commit_reply(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
     match reply.response.body {
         Some(kv_response::Body::Commit(response)) => Ok(response.error.map(KeyErrorClass::from)),
         _ => Err(wrong_answer("commit")),

@@ -191,8 +191,8 @@ impl Txn {
                     return Ok((self.inner.store_read_counts.clone(), start_snapshot));
                 }
                 // The read counts must be older than the timestamp (`newest.rs`).
-                let known_reads = client.store_read_counts();
-                Ok((known_reads, client.timestamp().await?))
+                let known_read_counts = client.store_read_counts();
+                Ok((known_read_counts, client.timestamp().await?))
             };
             let renew_leases = async {
                 if uses_leases && lease_start.is_none() {
@@ -201,7 +201,7 @@ impl Txn {
                     Ok(lease_start)
                 }
             };
-            let ((known_reads, floor), lease_start) = try_join(fetch_floor, renew_leases).await?;
+            let ((known_read_counts, floor), lease_start) = try_join(fetch_floor, renew_leases).await?;
 
             let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
             let reads = SerializableReads { fresh_ts, max_locked_commit_ts, ..reads };
@@ -210,7 +210,7 @@ impl Txn {
             let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
 
             let job = self.commit_job(mutations, unwritten_locks, reads, floor, options);
-            Box::pin(commit::run(CommitJob { lock_lease_end, known_reads, ..job })).await
+            Box::pin(commit::run(CommitJob { lock_lease_end, known_read_counts, ..job })).await
         })
     }
 
@@ -250,7 +250,7 @@ impl Txn {
             lock_lease_end: None,
             leader_takes_floor: false,
             reads,
-            known_reads: self.inner.store_read_counts.clone(),
+            known_read_counts: self.inner.store_read_counts.clone(),
             spilled: false,
         }
     }

@@ -70,7 +70,7 @@ struct HeldRowLock {
     lease_start: Option<Instant>,
 }
 
-fn filter_bit(key: &[u8]) -> u128 {
+fn bloom_filter_bit(key: &[u8]) -> u128 {
     1 << (latch::hash(key) % 128)
 }
 
@@ -145,7 +145,7 @@ impl HeldRowLocks {
 
     /// Records that a request about `key` may still reach its store at any time.
     pub(crate) fn forbid_lease(&mut self, key: &[u8]) {
-        self.unleasable_rows |= filter_bit(key);
+        self.unleasable_rows |= bloom_filter_bit(key);
     }
 
     /// Forgets a row whose lock was requested but not granted.
@@ -327,7 +327,7 @@ impl HeldRowLocks {
             key: key.clone(),
             scope: self.rows.get(key).and_then(|row| row.scope),
             pack: self.packs.get(key).cloned().map(Box::new),
-            is_leasable: !self.is_anchor(key) && self.unleasable_rows & filter_bit(key) == 0,
+            is_leasable: !self.is_anchor(key) && self.unleasable_rows & bloom_filter_bit(key) == 0,
             lease_start: self.rows.get(key).and_then(|row| row.lease_start),
         }
     }

@@ -49,7 +49,7 @@ impl Client {
                 }
             }
         };
-        self.inner.spawn.spawn(heartbeats.boxed());
+        self.inner.spawner.spawn(heartbeats.boxed());
     }
 
     /// Stops the keep-alives for a transaction that no longer has row locks.

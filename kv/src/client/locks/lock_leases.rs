@@ -19,7 +19,7 @@ use crate::{Client, Error, row_locks::MAX_DRIFT_PERCENT};
 /// A commit with more unwritten row locks than this uses no leases, because it might have to check all of them twice.
 const MAX_LEASED_LOCKS: usize = 256;
 /// An older reading of a store's clock is refreshed, because the allowance for drift would exceed a third of a lease.
-const MAX_READING_AGE: Duration = Duration::from_secs(2);
+const MAX_CLOCK_READING_AGE: Duration = Duration::from_secs(2);
 
 /// The last reading of each store's monotonic clock, and the time of its arrival on this node's clock.
 #[derive(Debug, Default)]
@@ -57,7 +57,8 @@ impl Client {
         let mut leaders = self.leaders_of(mutations).unwrap_or_default();
         let now = self.inner.clock.now();
         let clocks = self.inner.store_reports.clocks.lock();
-        leaders.retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_READING_AGE));
+        leaders
+            .retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_CLOCK_READING_AGE));
         leaders
     }
 

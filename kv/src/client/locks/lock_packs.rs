@@ -20,7 +20,7 @@ use crate::{
 /// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
 const PACK_BYTES: usize = 1 << 20;
 
-fn is_held(reply: Reply) -> Result<bool, Error> {
+fn parse_is_held_reply(reply: Reply) -> Result<bool, Error> {
     match reply.response.body {
         Some(kv_response::Body::RowLocks(answer)) => Ok(answer.held),
         _ => Err(wrong_answer("pack of row locks")),
@@ -53,7 +53,7 @@ impl Txn {
                 };
 
                 let (_, reply) = client.call(&anchor, client.deadline(), request).await?;
-                if is_held(reply)? {
+                if parse_is_held_reply(reply)? {
                     self.state()?.locks.replace_with_pack(anchor, keys, scope);
                 } else {
                     self.state()?.locks.cancel_request(&anchor);
@@ -82,7 +82,7 @@ impl Client {
 
         loop {
             let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, request).await?;
-            if !is_held(reply)? {
+            if !parse_is_held_reply(reply)? {
                 return Err(Error::Conflict { key: part.start });
             }
             if part.end == rest.end {

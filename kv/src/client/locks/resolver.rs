@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
-pub(in crate::client) const SWEEP: u32 = 1024;
+pub(in crate::client) const RESOLVE_BATCH_LOCKS: u32 = 1024;
 
 /// The state of one operation's waits for other transactions' locks.
 pub(crate) struct LockResolveState {
@@ -52,7 +52,7 @@ pub(crate) struct LockResolveState {
 impl LockResolveState {
     /// Creates the default way to handle blocking locks: resolve them one by one, and wait for running transactions
     /// until the caller's deadline.
-    pub(crate) fn on_keys() -> Self {
+    pub(crate) fn for_keys() -> Self {
         LockResolveState {
             backoff: Backoff::LOCK,
             max_neighbour_locks: 0,
@@ -64,30 +64,30 @@ impl LockResolveState {
 
     /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in
     /// batches.
-    pub(crate) fn on_range() -> Self {
-        LockResolveState { max_neighbour_locks: SWEEP, ..Self::on_keys() }
+    pub(crate) fn for_range() -> Self {
+        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_keys() }
     }
 
     /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that
     /// has written its locks before COMMIT, but fails with a conflict.
     pub(crate) fn for_point_write() -> Self {
-        LockResolveState { yields_to_large_txn: true, ..Self::on_keys() }
+        LockResolveState { yields_to_large_txn: true, ..Self::for_keys() }
     }
 
     /// Creates the lock wait state for a write of many keys. Unlike `for_point_write`, it resolves a blocking
     /// transaction's locks in batches, because that transaction has probably locked the next keys too.
     pub(crate) fn for_bulk_write() -> Self {
-        LockResolveState { max_neighbour_locks: SWEEP, ..Self::for_point_write() }
+        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_point_write() }
     }
 
     /// Creates the lock wait state for point reads at `read_ts`.
     pub(crate) fn for_point_read(read_ts: Timestamp) -> Self {
-        LockResolveState { read_ts: Some(read_ts), ..Self::on_keys() }
+        LockResolveState { read_ts: Some(read_ts), ..Self::for_keys() }
     }
 
     /// Creates the wait state for a scan at `read_ts`.
     pub(crate) fn for_scan(read_ts: Timestamp) -> Self {
-        LockResolveState { max_neighbour_locks: SWEEP, ..Self::for_point_read(read_ts) }
+        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_point_read(read_ts) }
     }
 
     /// Returns the start timestamps of the transactions whose locks the read may ignore.

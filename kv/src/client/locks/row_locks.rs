@@ -29,14 +29,14 @@ use crate::{
     client::{
         Client, OwnChange,
         backoff::Backoff,
-        buffer::{BufferLookup, NEWEST},
+        buffer::{BufferLookup, NEWEST_GENERATION},
         read::{unexpected_key_error, wrong_answer},
         route::{AttemptOutcome, Deadline},
         txn::Txn,
     },
     error::KeyErrorClass,
     row_locks::LockScope,
-    row_locks::comes_with_lease,
+    row_locks::is_leased_mode,
 };
 
 /// Maximum number of rows in one request.
@@ -47,9 +47,9 @@ const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
 const MAX_LABEL_BYTES: usize = 200;
 
 /// The timeout of one `Await` request, which tells deadlock detection that a transaction waits for others to end. If
-/// the store does not answer, the request is repeated after `AWAIT_PAUSE`.
-const AWAIT: Duration = Duration::from_secs(1);
-const AWAIT_PAUSE: Duration = Duration::from_millis(100);
+/// the store does not answer, the request is repeated after `AWAIT_RETRY_PAUSE`.
+const AWAIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const AWAIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A future that completes when the stores have released row locks, or have failed to answer. The release runs in a
 /// background task, so the future need not be polled.
@@ -139,7 +139,7 @@ impl Txn {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
             let keys = std::collections::BTreeSet::from_iter(
-                keys.iter().filter(|key| state.lookup_own_write(key, NEWEST) == BufferLookup::Unknown),
+                keys.iter().filter(|key| state.lookup_own_write(key, NEWEST_GENERATION) == BufferLookup::Unknown),
             );
             let weaker = |mode| match mode {
                 RowLockMode::NoKeyWrite => Some(RowLockMode::NoKeyUpdate),
@@ -194,7 +194,8 @@ impl Txn {
             };
             let Some(store) = store else { return Error::Aborted };
 
-            let header = RequestHeader { deadline_ms: AWAIT.as_millis() as u64, ..RequestHeader::default() };
+            let header =
+                RequestHeader { deadline_ms: AWAIT_REQUEST_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
             let request = RowLocksRequest {
                 start_ts: self.start_ts().0,
                 action: RowLocksAction::Await as i32,
@@ -214,7 +215,7 @@ impl Txn {
                     }
                 }
                 // Deadlocks are not detected while the store is unreachable.
-                _ => client.inner.clock.sleep(AWAIT_PAUSE).await,
+                _ => client.inner.clock.sleep(AWAIT_RETRY_PAUSE).await,
             }
         }
     }
@@ -418,7 +419,7 @@ impl Txn {
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        let groups = self.client().group(keys.to_vec(), |key| key, self.client().deadline()).await?;
+        let groups = self.client().group_by_region(keys.to_vec(), |key| key, self.client().deadline()).await?;
         let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_at_stores(keys, lock, snapshot)));
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
@@ -505,7 +506,7 @@ impl Txn {
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, retry.snapshot_ts)?);
-        let lease_start = comes_with_lease(lock.mode).then(|| client.inner.clock.now());
+        let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
 
         // The lost request may still arrive at any time, so no lease of these rows can be trusted.
@@ -532,7 +533,7 @@ impl Txn {
                 // The request was cut short at a spilled lock, and is now past it.
                 if retry.max_keys < MAX_KEYS {
                     retry.max_keys = MAX_KEYS;
-                    retry.lock_wait = LockResolveState::on_keys();
+                    retry.lock_wait = LockResolveState::for_keys();
                 }
                 let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.on_locks_granted(keys, scope, lock, lease_start, response.rows)
@@ -676,7 +677,7 @@ impl RowLockRetryState {
         RowLockRetryState {
             deadline: client.deadline(),
             backoff: Backoff::ROUTING,
-            lock_wait: LockResolveState::on_keys(),
+            lock_wait: LockResolveState::for_keys(),
             snapshot_ts,
             max_keys: MAX_KEYS,
         }
@@ -742,14 +743,14 @@ impl Client {
             join_all(requests.into_iter().map(|(store, request)| client.send_and_wait(store, request))).await;
             let _ = sender.send(());
         };
-        self.inner.spawn.spawn(task.boxed());
+        self.inner.spawner.spawn(task.boxed());
         Some(receiver.map(drop).boxed().shared())
     }
 
     /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
     pub(crate) fn send_in_background(&self, store: StoreId, request: RowLocksRequest) {
         let client = self.clone();
-        self.inner.spawn.spawn(async move { client.send_and_wait(store, request).await }.boxed());
+        self.inner.spawner.spawn(async move { client.send_and_wait(store, request).await }.boxed());
     }
 
     pub(super) async fn send_and_wait(&self, store: StoreId, request: RowLocksRequest) {

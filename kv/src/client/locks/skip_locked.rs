@@ -17,7 +17,7 @@ use super::row_locks::{LockedRow, MAX_KEYS, RowLock};
 use crate::{
     Error,
     client::{Route, Txn, backoff::Backoff, route::AttemptOutcome},
-    row_locks::{LockScope, comes_with_lease},
+    row_locks::{LockScope, is_leased_mode},
 };
 
 impl Txn {
@@ -83,7 +83,7 @@ impl Txn {
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
         let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
-        let lease_start = comes_with_lease(lock.mode).then(|| client.inner.clock.now());
+        let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
 
         let AttemptOutcome::Answer(reply) = client.send_once(route, body, timeout, client.deadline()).await else {
             return Ok(None);

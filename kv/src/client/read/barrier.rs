@@ -37,7 +37,7 @@ use crate::{
     Reply,
     client::{
         Client, Route, Txn,
-        backoff::timeout_after,
+        backoff::attempt_timeout_after,
         route::{AttemptOutcome, Deadline},
         txn::State,
     },
@@ -54,13 +54,13 @@ const READS_BEFORE_RENEWAL: u32 = 4;
 const MAX_ENTRIES: usize = 1024;
 
 /// One store's answer, which all reads of its regions wait for. It is empty if the request has failed.
-type StoreAnswer = Shared<BoxFuture<'static, Arc<[RegionReadIndex]>>>;
+type SharedBarrierResponse = Shared<BoxFuture<'static, Arc<[RegionReadIndex]>>>;
 type EntryKey = (Timestamp, RegionId, Epoch);
 
 /// What a barrier knows of one region at one snapshot.
 #[derive(Default)]
 struct Entry {
-    answer: Option<StoreAnswer>,
+    answer: Option<SharedBarrierResponse>,
     /// How many more reads may go to the leader before a barrier is sent.
     leader_reads_left: u32,
 }
@@ -122,9 +122,9 @@ impl Txn {
     /// Returns the barrier if reads may use it. A follower may lack the transaction's spilled writes and bulk-loaded
     /// keys, because both can be stored after the read index.
     pub(in crate::client) fn usable_barrier(&self, state: &State) -> Option<&ReadBarrier> {
-        let has_loaded = state.has_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
+        let has_bulk_loaded = state.has_bulk_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
         let is_current = self.inner.read_source == ReadSource::Leader && self.substitute.is_none();
-        self.barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_loaded)
+        self.barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
     }
 }
 
@@ -150,7 +150,7 @@ impl ReadBarrier {
         request: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let answer = self.answer_for(client, ts, route)?.await;
+        let answer = self.response_for(client, ts, route)?.await;
         if let Some(index) = usable_index(&answer, route, |key| reads_key(&request, key))
             && let Some(reply) = client.read_at_index(route, index, request, Vec::new(), deadline).await
         {
@@ -165,7 +165,7 @@ impl ReadBarrier {
     }
 
     /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
-    fn answer_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<StoreAnswer> {
+    fn response_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
         let key = entry_key(ts, route);
         let mut entries = self.entries.lock();
         let routes = match entries.get(&key) {
@@ -195,7 +195,7 @@ impl ReadBarrier {
             // The caller drives the request that it waits for, which saves a switch of threads.
             if !keys.contains(&key) {
                 let (send, receive) = oneshot::channel();
-                client.inner.spawn.spawn(answer.map(|regions| drop(send.send(regions))).boxed());
+                client.inner.spawner.spawn(answer.map(|regions| drop(send.send(regions))).boxed());
                 answer = receive.map(Result::unwrap_or_default).boxed();
             }
 
@@ -280,7 +280,7 @@ impl Client {
 
     /// Sends a barrier once, to the store that all of `routes` name.
     async fn send_barrier(self, routes: Vec<Route>, request: ReadBarrierRequest) -> Arc<[RegionReadIndex]> {
-        match self.send_once(&routes[0], Body::ReadBarrier(request), timeout_after(0), self.deadline()).await {
+        match self.send_once(&routes[0], Body::ReadBarrier(request), attempt_timeout_after(0), self.deadline()).await {
             AttemptOutcome::Answer(reply) => {
                 if let Some(kv_response::Body::ReadBarrier(response)) = reply.response.body {
                     return response.regions.into();
@@ -306,7 +306,7 @@ impl Client {
         committed_txns: Vec<u64>,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let timeout = self.remaining(deadline).min(timeout_after(0));
+        let timeout = self.remaining(deadline).min(attempt_timeout_after(0));
         let mut request = self.request(route, body, timeout, ReadSource::Nearest);
 
         let header = request.header.as_mut()?;

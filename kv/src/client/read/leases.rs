@@ -28,7 +28,7 @@ use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LE
 /// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
 const DEMAND_PER_READ: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 / 2);
 /// The demand above which the gateway asks for leases.
-const MIN_DEMAND: Duration = Duration::from_millis(100);
+const LEASE_DEMAND_THRESHOLD: Duration = Duration::from_millis(100);
 /// The size of the bucket, which bridges the pauses between bursts of reads.
 const MAX_DEMAND: Duration = Duration::from_secs(1);
 /// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
@@ -42,7 +42,7 @@ type Scope = (RegionId, Epoch, u32);
 #[derive(Default)]
 struct Entry {
     /// When the demand will have drained.
-    demand_end: Instant,
+    demand_drained_at: Instant,
     next_request_at: Instant,
     /// The end and the read index of the last lease.
     lease: Option<(Instant, LogIndex)>,
@@ -51,13 +51,13 @@ struct Entry {
 impl Entry {
     fn count_read(&mut self, start: Instant, now: Instant) {
         if now.since(start) < DEMAND_PER_READ {
-            self.demand_end = (self.demand_end.max(now) + DEMAND_PER_READ).min(now + MAX_DEMAND);
+            self.demand_drained_at = (self.demand_drained_at.max(now) + DEMAND_PER_READ).min(now + MAX_DEMAND);
         }
     }
 
     /// Returns whether the read that begins at `now` is to ask for a lease.
     fn claim_request(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.next_request_at && self.demand_end.since(now) > MIN_DEMAND;
+        let is_due = now >= self.next_request_at && self.demand_drained_at.since(now) > LEASE_DEMAND_THRESHOLD;
         if is_due {
             self.next_request_at = now + RENEWAL_INTERVAL;
         }

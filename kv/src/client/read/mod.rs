@@ -91,7 +91,7 @@ impl Client {
                 return self.read_region(keys, options, deadline).await;
             }
 
-            let groups = self.group(keys, |key| key, deadline).await?;
+            let groups = self.group_by_region(keys, |key| key, deadline).await?;
             let batches = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
             let answers = try_join_all(batches.map(|keys| self.read_region(keys.to_vec(), options, deadline))).await?;
             Ok(answers.into_iter().flatten().collect())

@@ -233,7 +233,7 @@ impl Scan {
             // The send fails if the scan was dropped.
             let _ = send.send(fetch(&client, request, source).await);
         };
-        self.client.inner.spawn.spawn_bulk(task.boxed());
+        self.client.inner.spawner.spawn_bulk(task.boxed());
     }
 
     /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.

@@ -33,7 +33,7 @@ impl LazyReadTs {
         let ts = Arc::clone(&snapshot.ts);
         let task_client = client.clone();
         // After a failure, the first use of the snapshot asks PD again.
-        client.inner.spawn.spawn(Box::pin(async move { _ = snapshot.get_or_fetch(&task_client).await }));
+        client.inner.spawner.spawn(Box::pin(async move { _ = snapshot.get_or_fetch(&task_client).await }));
         LazyReadTs { ts, prefetch: Some(PathMark::now()) }
     }
 

@@ -124,7 +124,7 @@ impl Txn {
             let _ = send.send(txn.scan_spans(&[span], options).await);
         };
 
-        self.inner.client.inner.spawn.spawn_bulk(task.boxed());
+        self.inner.client.inner.spawner.spawn_bulk(task.boxed());
         receive.map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 

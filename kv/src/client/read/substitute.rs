@@ -17,7 +17,7 @@ use crate::{
 pub struct SubstituteSnapshot {
     pub(in crate::client) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
-    _in_use: TimestampGuard,
+    _ts_guard: TimestampGuard,
 }
 
 impl SubstituteSnapshot {
@@ -25,7 +25,7 @@ impl SubstituteSnapshot {
     /// transaction's own snapshot and `ts`. Reads return their newer values, but locking one of them reports a
     /// concurrent change.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
-        Arc::new(SubstituteSnapshot { ts, newer_keys, _in_use: client.inner.in_use.begin(ts) })
+        Arc::new(SubstituteSnapshot { ts, newer_keys, _ts_guard: client.inner.active_timestamps.begin(ts) })
     }
 
     /// Returns the keys that were changed between the transaction's own snapshot and this one.

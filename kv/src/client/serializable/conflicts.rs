@@ -26,12 +26,12 @@ const MAX_COMMITTED_BYTES: usize = 8 << 20;
 const MAX_NOTICE_BYTES: usize = 1 << 20;
 /// How far a serializable transaction's commit timestamp may lie beyond the last timestamp that its client got from PD,
 /// in milliseconds.
-const HORIZON_MS: u64 = 5000;
+const MAX_COMMIT_TS_AHEAD_MS: u64 = 5000;
 
 /// Returns the highest timestamp at which a client's serializable transactions can commit. `issued` is the last
 /// timestamp that the client got from PD.
 pub(in crate::client) fn max_commit_ts(issued: Timestamp) -> Timestamp {
-    Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
+    Timestamp::new(issued.physical_ms() + MAX_COMMIT_TS_AHEAD_MS, 0)
 }
 
 /// The phase of an open serializable transaction.
@@ -87,12 +87,12 @@ struct State {
     committed_reads: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
     /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
-    low_water: Timestamp,
+    low_water_mark: Timestamp,
     /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
     /// of earlier reads. Until PD's time is known, any of those reads must be assumed to be recent.
-    has_unknown_past: bool,
-    /// How many stores are known to have been removed from the cluster. When this grows, `low_water` is raised, because
-    /// the reads that their nodes had tracked are lost.
+    has_lost_reads_in_restart: bool,
+    /// How many stores are known to have been removed from the cluster. When this grows, `low_water_mark` is raised,
+    /// because the reads that their nodes had tracked are lost.
     removed_stores: usize,
     /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
     /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
@@ -109,7 +109,7 @@ struct State {
 
 impl State {
     fn knows_reads_from(&self, position: Timestamp) -> bool {
-        !self.has_unknown_past && position > self.low_water
+        !self.has_lost_reads_in_restart && position > self.low_water_mark
     }
 
     fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
@@ -121,13 +121,13 @@ impl State {
             return;
         }
 
-        self.committed_bytes += spans.weight();
+        self.committed_bytes += spans.memory_bytes();
         self.committed_reads.insert((position, start_ts), spans);
         while self.committed_bytes > MAX_COMMITTED_BYTES
             && let Some(((position, _), spans)) = self.committed_reads.pop_first()
         {
-            self.committed_bytes -= spans.weight();
-            self.low_water = self.low_water.max(position);
+            self.committed_bytes -= spans.memory_bytes();
+            self.low_water_mark = self.low_water_mark.max(position);
         }
     }
 
@@ -152,7 +152,7 @@ impl State {
     }
 
     fn remove_notice(&mut self, key: (Timestamp, Timestamp)) {
-        self.notice_bytes -= self.notices.remove(&key).map_or(0, |notice| notice.writes.weight());
+        self.notice_bytes -= self.notices.remove(&key).map_or(0, |notice| notice.writes.memory_bytes());
     }
 }
 
@@ -195,11 +195,11 @@ impl ConflictTracker {
         self.newest_notice.fetch_max(commit_ts.0, Ordering::SeqCst);
         let is_accepted = state.knows_reads_from(notice.first_change)
             && !state.has_conflict(writer, &notice)
-            && state.make_room(notice.writes.weight());
+            && state.make_room(notice.writes.memory_bytes());
 
         if is_accepted {
             state.remove_notice((commit_ts, writer));
-            state.notice_bytes += notice.writes.weight();
+            state.notice_bytes += notice.writes.memory_bytes();
             state.notices.insert((commit_ts, writer), notice);
         }
         is_accepted
@@ -297,32 +297,32 @@ impl ConflictTracker {
     /// to before that time.
     pub(in crate::client) fn mark_reads_unknown(&self, issued: Timestamp) {
         let mut state = self.state.lock();
-        state.low_water = state.low_water.max(max_commit_ts(issued));
+        state.low_water_mark = state.low_water_mark.max(max_commit_ts(issued));
     }
 
     /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
     pub(crate) fn note_restart(&self) {
-        self.state.lock().has_unknown_past = true;
+        self.state.lock().has_lost_reads_in_restart = true;
     }
 
     /// Records the first timestamp that this process got from PD. After a restart, it tells how recent the previous
     /// process's forgotten reads can be.
     pub(in crate::client) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
-        if std::mem::take(&mut state.has_unknown_past) {
-            state.low_water = state.low_water.max(max_commit_ts(ts));
+        if std::mem::take(&mut state.has_lost_reads_in_restart) {
+            state.low_water_mark = state.low_water_mark.max(max_commit_ts(ts));
         }
     }
 
     /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
-    /// [`Self::note_removed`].
-    pub(in crate::client) fn knows_removed(&self, stores: usize) -> bool {
+    /// [`Self::note_removed_stores`].
+    pub(in crate::client) fn knows_removed_stores(&self, stores: usize) -> bool {
         self.state.lock().removed_stores >= stores
     }
 
     /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
     /// serializable reads of their nodes count as unknown (see `mark_reads_unknown`).
-    pub(in crate::client) fn note_removed(&self, stores: usize, issued: Timestamp) {
+    pub(in crate::client) fn note_removed_stores(&self, stores: usize, issued: Timestamp) {
         self.mark_reads_unknown(issued);
         self.state.lock().removed_stores = stores;
     }

@@ -42,15 +42,15 @@ impl ReadSpans {
 
     /// Returns a compact copy, which does not keep the buffers of scan results alive.
     pub(crate) fn to_list(&self) -> SpanList {
-        let mut borders = Vec::with_capacity(self.bytes);
+        let mut boundary_keys = Vec::with_capacity(self.bytes);
         let mut offsets = Vec::with_capacity(self.spans.len());
         for (start, end) in self.iter() {
-            let offset = borders.len();
-            borders.extend_from_slice(start);
-            borders.extend_from_slice(end);
-            offsets.push([offset, offset + start.len(), borders.len()]);
+            let offset = boundary_keys.len();
+            boundary_keys.extend_from_slice(start);
+            boundary_keys.extend_from_slice(end);
+            offsets.push([offset, offset + start.len(), boundary_keys.len()]);
         }
-        SpanList { borders, offsets }
+        SpanList { boundary_keys, offsets }
     }
 
     /// Adds `range` to the read set, merging it with the spans that it overlaps or adjoins.
@@ -147,14 +147,15 @@ impl ReadSpans {
 
 /// An immutable list of sorted, disjoint spans.
 pub(crate) struct SpanList {
-    borders: Vec<u8>,
-    /// For each span, three offsets into `borders`: where its start key begins, and where its end key begins and ends.
+    boundary_keys: Vec<u8>,
+    /// For each span, three offsets into `boundary_keys`: where its start key begins, and where its end key begins and
+    /// ends.
     offsets: Vec<[usize; 3]>,
 }
 
 impl SpanList {
     fn span(&self, &[start, end, next]: &[usize; 3]) -> (&[u8], &[u8]) {
-        (&self.borders[start..end], &self.borders[end..next])
+        (&self.boundary_keys[start..end], &self.boundary_keys[end..next])
     }
 
     /// The start and the end of each span, in order.
@@ -168,8 +169,8 @@ impl SpanList {
     }
 
     /// Returns the list's approximate memory use in bytes, including the overhead of storing it in a map.
-    pub(crate) fn weight(&self) -> usize {
-        3 * size_of::<Self>() + self.borders.len() + size_of_val(&self.offsets[..])
+    pub(crate) fn memory_bytes(&self) -> usize {
+        3 * size_of::<Self>() + self.boundary_keys.len() + size_of_val(&self.offsets[..])
     }
 
     /// Returns whether a span overlaps the range from `start` to `end`. An empty `end` means unbounded.

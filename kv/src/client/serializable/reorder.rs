@@ -93,8 +93,8 @@ impl Client {
     async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
-        if !self.inner.conflicts.knows_removed(removed.len()) {
-            self.inner.conflicts.note_removed(removed.len(), self.timestamp().await?);
+        if !self.inner.conflicts.knows_removed_stores(removed.len()) {
+            self.inner.conflicts.note_removed_stores(removed.len(), self.timestamp().await?);
         }
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }

@@ -20,7 +20,7 @@ use crate::{
 
 /// The pause between the requests to PD that fetch timestamps for latest-version reads (`track_latest_read`). All reads
 /// within one pause share a timestamp.
-const STAMP_PAUSE: Duration = Duration::from_millis(10);
+const TIMESTAMP_FETCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
 /// [`TrackedReads::unregister`], the tracker assumes that the transaction has committed.
@@ -191,9 +191,9 @@ impl Client {
                 if let Ok(position) = client.timestamp().await {
                     client.inner.conflicts.timestamp_staged_reads(position);
                 }
-                client.inner.clock.sleep(STAMP_PAUSE).await;
+                client.inner.clock.sleep(TIMESTAMP_FETCH_INTERVAL).await;
             }
         };
-        self.inner.spawn.spawn(task.boxed());
+        self.inner.spawner.spawn(task.boxed());
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Maximum number of regions validated in parallel.
-const MAX_PARALLEL: usize = 16;
+const MAX_PARALLEL_REQUESTS: usize = 16;
 /// Maximum number of retries when a younger transaction's lock blocks the validation of reads: about 800 ms in total.
 /// The limit applies only if the validating transaction holds locks itself, and so could deadlock.
 const MAX_WAITS_FOR_YOUNGER: u32 = 25;
@@ -40,7 +40,7 @@ pub(crate) struct ValidationParams {
     /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
     pub(crate) holds_locks: bool,
     /// Whether the transaction commits at `commit_ts`, so that it can precede prepared writers of what it has read.
-    pub(crate) passes_prepared: bool,
+    pub(crate) may_push_prepared: bool,
 }
 
 impl Client {
@@ -54,7 +54,12 @@ impl Client {
     ) -> Result<(), Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
         let validate = |part| self.validate_part(part, validation, false, deadline);
-        stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
+        stream::iter(parts)
+            .map(validate)
+            .buffer_unordered(MAX_PARALLEL_REQUESTS)
+            .map_ok(|_| ())
+            .try_collect::<()>()
+            .await
     }
 
     /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot, or `None` if nothing
@@ -67,7 +72,8 @@ impl Client {
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
         let validate = |part| self.validate_part(part, validation, true, deadline);
-        let changes: Vec<_> = stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL).try_collect().await?;
+        let changes: Vec<_> =
+            stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL_REQUESTS).try_collect().await?;
         Ok(changes.into_iter().flatten().min())
     }
 
@@ -101,7 +107,7 @@ impl Client {
         let ValidationParams { start_ts, snapshot, commit_ts: mut until_ts, .. } = validation;
         let mut first_change = None;
         let mut backoff = Backoff::ROUTING;
-        let mut lock_wait = LockResolveState::on_keys();
+        let mut lock_wait = LockResolveState::for_keys();
         let mut wait_count = 0;
         let mut bypassed_txns = Vec::new();
         while let Some(first) = spans.first() {
@@ -143,7 +149,9 @@ impl Client {
                     spans = spans.iter().filter_map(|span| span.intersect(&unchecked_range)).collect();
                 }
                 Some(KeyErrorClass::Locked(lock)) => {
-                    if validation.passes_prepared && self.pass_prepared(&lock, validation.commit_ts, deadline).await? {
+                    if validation.may_push_prepared
+                        && self.push_if_prepared(&lock, validation.commit_ts, deadline).await?
+                    {
                         bypassed_txns.push(lock.start_ts);
                         continue;
                     }

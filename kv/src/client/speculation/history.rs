@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use proto::{LogIndex, RegionId, Timestamp};
 
 /// The number of slots that statements are hashed into.
-const SLOTS: usize = 1024;
+const STATEMENT_HASH_SLOTS: usize = 1024;
 /// A failure adds this to a statement's penalty, a success takes half of it off, and a run without speculation takes 1
 /// off. So a statement speculates while two of three attempts succeed, and otherwise about once in this many runs.
 const FAILURE_PENALTY: u8 = 16;
@@ -15,7 +15,7 @@ const MAX_PENALTY: u8 = 2 * FAILURE_PENALTY;
 const MAX_COMMITS: usize = 32;
 
 pub(crate) struct SpeculationHistory {
-    penalties: [u8; SLOTS],
+    penalties: [u8; STATEMENT_HASH_SLOTS],
     /// The start timestamps of committed transactions whose locks this node's replicas may still have.
     commits: VecDeque<u64>,
     /// The highest commit timestamp of those transactions.
@@ -27,7 +27,7 @@ pub(crate) struct SpeculationHistory {
 impl Default for SpeculationHistory {
     fn default() -> Self {
         SpeculationHistory {
-            penalties: [0; SLOTS],
+            penalties: [0; STATEMENT_HASH_SLOTS],
             commits: VecDeque::new(),
             max_commit_ts: Timestamp::ZERO,
             pushed_indexes: VecDeque::new(),
@@ -37,14 +37,14 @@ impl Default for SpeculationHistory {
 
 impl SpeculationHistory {
     /// Counts a run of the statement with this hash, and returns whether it should speculate.
-    pub(super) fn admits(&mut self, statement: u64) -> bool {
-        let penalty = &mut self.penalties[statement as usize % SLOTS];
+    pub(super) fn should_speculate(&mut self, statement: u64) -> bool {
+        let penalty = &mut self.penalties[statement as usize % STATEMENT_HASH_SLOTS];
         *penalty = penalty.saturating_sub(1);
         *penalty <= MAX_PENALTY
     }
 
     pub(super) fn record_outcome(&mut self, statement: u64, is_valid: bool) {
-        let penalty = &mut self.penalties[statement as usize % SLOTS];
+        let penalty = &mut self.penalties[statement as usize % STATEMENT_HASH_SLOTS];
         *penalty = if is_valid {
             penalty.saturating_sub(FAILURE_PENALTY / 2)
         } else {
@@ -82,7 +82,7 @@ mod tests {
         let mut attempts = |is_valid| {
             let mut count = 0;
             for _ in 0..160 {
-                if history.admits(7) {
+                if history.should_speculate(7) {
                     history.record_outcome(7, is_valid);
                     count += 1;
                 }

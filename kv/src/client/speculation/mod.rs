@@ -129,7 +129,7 @@ impl super::Client {
         let route = self.inner.regions.read().locate(key);
         let store = self.inner.rpc.local_store();
         route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
-            && self.speculation_history().admits(statement)
+            && self.speculation_history().should_speculate(statement)
     }
 }
 
@@ -139,7 +139,7 @@ impl Txn {
     pub fn speculate(&self, statement: u64) -> Option<Speculation> {
         let savepoint = self.savepoint();
         let mut state = self.state().ok()?;
-        if self.is_historical() || state.spill_state.is_some() || state.has_loaded || state.speculation.is_some() {
+        if self.is_historical() || state.spill_state.is_some() || state.has_bulk_loaded || state.speculation.is_some() {
             return None;
         }
         state.speculation = Some(Box::default());

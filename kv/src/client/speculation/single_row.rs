@@ -28,9 +28,9 @@ use crate::{
 };
 
 /// The number of slots that keys are hashed into. A power of two.
-const SLOTS: usize = 1024;
+const KEY_HASH_SLOTS: usize = 1024;
 /// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
-const BACKOFF: Duration = Duration::from_secs(1);
+const HOT_ROW_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
 /// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
@@ -38,13 +38,13 @@ pub(in crate::client) struct HotRows(Box<[AtomicU64]>);
 
 impl Default for HotRows {
     fn default() -> Self {
-        HotRows((0..SLOTS).map(|_| AtomicU64::new(0)).collect())
+        HotRows((0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
 impl HotRows {
     fn slot(&self, key: &[u8]) -> &AtomicU64 {
-        &self.0[latch::hash(key) as usize & (SLOTS - 1)]
+        &self.0[latch::hash(key) as usize & (KEY_HASH_SLOTS - 1)]
     }
 
     fn contains(&self, key: &[u8], now: Instant) -> bool {
@@ -52,7 +52,7 @@ impl HotRows {
     }
 
     pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
-        self.slot(key).store((now.0 + BACKOFF).as_millis() as u64, Ordering::Relaxed);
+        self.slot(key).store((now.0 + HOT_ROW_BACKOFF).as_millis() as u64, Ordering::Relaxed);
     }
 }
 

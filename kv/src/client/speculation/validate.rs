@@ -15,9 +15,11 @@ use proto::{
 use super::{DeferredLock, Speculation, SpeculationLog};
 use crate::{
     Instant,
-    client::{OnLocked, Route, RowLock, backoff::timeout_after, read::snapshot::LazyReadTs, route::AttemptOutcome},
+    client::{
+        OnLocked, Route, RowLock, backoff::attempt_timeout_after, read::snapshot::LazyReadTs, route::AttemptOutcome,
+    },
     planted::Planted,
-    row_locks::{LockScope, comes_with_lease},
+    row_locks::{LockScope, is_leased_mode},
 };
 
 /// The sorted keys of one region that get the same kind of lock.
@@ -76,7 +78,7 @@ impl Speculation {
         let mut groups = Vec::new();
         for ((mode, absent), keys) in strongest_locks(&log.locks)? {
             let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.label.clone() };
-            for (route, keys) in client.group(keys, |key| key, client.deadline()).await.ok()? {
+            for (route, keys) in client.group_by_region(keys, |key| key, client.deadline()).await.ok()? {
                 // The lock of a row must be granted in the same request that validates the read of it.
                 let read_route = log.reads.get(&route.region.id).map(|reads| reads.route.clone());
                 groups.push(LockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
@@ -86,7 +88,7 @@ impl Speculation {
         if !groups.is_empty() {
             self.txn.keep_alive();
         }
-        let store_count = self.ask_stores(log, &groups).await?;
+        let store_count = self.validate_at_stores(log, &groups).await?;
 
         let is_as_assumed = |lock: &DeferredLock| {
             lock.assumed_row.is_none() || lock.assumed_row == self.txn.locked_key_has_row(&lock.key)
@@ -97,21 +99,21 @@ impl Speculation {
 
         // One store may have validated reads before another granted the locks that they rely on.
         if log.reads_follow_locks && store_count > 1 && !client.has_planted_bug(Planted::ValidateBeforeLocks) {
-            self.ask_stores(log, &[]).await?;
+            self.validate_at_stores(log, &[]).await?;
         }
         Some(())
     }
 
     /// Sends `groups` and all reads to their leaders at once. Returns the number of stores, if all have agreed.
-    async fn ask_stores(&self, log: &SpeculationLog, groups: &[LockGroup]) -> Option<usize> {
+    async fn validate_at_stores(&self, log: &SpeculationLog, groups: &[LockGroup]) -> Option<usize> {
         let routes = log.reads.values().map(|reads| &reads.route).chain(groups.iter().map(|group| &group.route));
         let stores = BTreeMap::from_iter(routes.map(|route| (route.store, route)));
-        let requests = Vec::from_iter(stores.values().map(|route| self.ask_store(log, groups, route)));
+        let requests = Vec::from_iter(stores.values().map(|route| self.validate_at_store(log, groups, route)));
         join_all(requests).await.iter().all(Option::is_some).then_some(stores.len())
     }
 
     /// Sends its locks and reads to the store of `route`, and records the grants. Returns `None` unless it agrees.
-    async fn ask_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
+    async fn validate_at_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
         let groups = Vec::from_iter(groups.iter().filter(|group| group.route.store == route.store));
         let client = self.txn.client();
         let body = Body::Speculation(self.request(log, &groups, route.store)?);
@@ -119,7 +121,8 @@ impl Speculation {
         // Any store answers this request, so the answer must not count as that of a leader.
         let route = Route { known_leader: true, ..route.clone() };
         let sent_at = client.inner.clock.now();
-        let AttemptOutcome::Answer(reply) = client.send_once(&route, body, timeout_after(0), client.deadline()).await
+        let AttemptOutcome::Answer(reply) =
+            client.send_once(&route, body, attempt_timeout_after(0), client.deadline()).await
         else {
             return None;
         };
@@ -169,7 +172,7 @@ impl Speculation {
             return None;
         }
         let scope = LockScope { region: RegionId(grant.region_id), term: Term(grant.term) };
-        let lease_start = comes_with_lease(group.lock.mode).then_some(sent_at);
+        let lease_start = is_leased_mode(group.lock.mode).then_some(sent_at);
         self.txn.on_locks_granted(&group.keys, scope, &group.lock, lease_start, grant.rows).ok().map(drop)
     }
 }

@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
-const MAX_QUEUED: usize = 64;
+const MAX_QUEUED_MISSES: usize = 64;
 /// Maximum number of cache misses of one request that may cause keys to be loaded into the row cache.
-pub(in crate::service) const MISSES_OF_A_REQUEST: usize = 4;
+pub(in crate::service) const MAX_FILLS_PER_REQUEST: usize = 4;
 /// The number of row cache segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
 /// Maximum number of segments (key ranges) that one miss loads into the row cache. It is high because a scan may have
@@ -66,7 +66,7 @@ impl RequestContext<'_> {
     /// each key with the length of its value.
     pub(in crate::service) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small_rows = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
-        for (key, _) in small_rows.take(MISSES_OF_A_REQUEST) {
+        for (key, _) in small_rows.take(MAX_FILLS_PER_REQUEST) {
             self.cache_span(key, key, Timestamp::ZERO);
         }
     }
@@ -84,8 +84,8 @@ impl Inner {
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);
 
-        let mut queue = self.caches.fills.lock();
-        if queue.misses.len() < MAX_QUEUED {
+        let mut queue = self.caches.fill_queue.lock();
+        if queue.misses.len() < MAX_QUEUED_MISSES {
             let last = Bytes::copy_from_slice(last);
             queue.misses.push_back(CacheMiss { target, first, last, read_ts, is_follower });
         }
@@ -95,7 +95,7 @@ impl Inner {
             drop(queue);
             let caches = Arc::clone(&self.caches);
             let store = Arc::clone(&self.store);
-            self.spawn.offload(Box::new(move || drain_fill_queue(&caches, &*store)));
+            self.spawner.offload(Box::new(move || drain_fill_queue(&caches, &*store)));
         }
     }
 }
@@ -103,7 +103,7 @@ impl Inner {
 fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     // The task ends under the queue's lock, so a miss that is queued later starts a new one.
     let next_miss = || {
-        let mut queue = caches.fills.lock();
+        let mut queue = caches.fill_queue.lock();
         queue.has_task = !queue.misses.is_empty();
         queue.misses.pop_front()
     };

@@ -27,7 +27,7 @@ use crate::{
 /// A page of a scan ends once it has this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
 /// The initial capacity of a page's buffer: a few dozen index entries.
-const FIRST_BYTES: usize = 1024;
+const INITIAL_BUFFER_BYTES: usize = 1024;
 
 /// Counts the reads that the row cache has answered without a request, since the store started.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub struct CachedReadCounts {
 impl Service {
     /// Returns the values of `keys` in their order, or `None` unless the row cache knows them all.
     pub fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let region = self.begin_cached(read, |writes| writes.in_flight_on(keys, read.ts))?;
+        let region = self.begin_cached_read(read, |writes| writes.in_flight_on(keys, read.ts))?;
         if !keys.iter().all(|key| region.range.contains(key)) {
             return None;
         }
@@ -65,14 +65,14 @@ impl Service {
         if !(1..=SHORT_SCAN_ROWS).contains(&(limit as u64)) {
             return None;
         }
-        let region = self.begin_cached(read, |writes| writes.in_flight_in(span, read.ts))?;
+        let region = self.begin_cached_read(read, |writes| writes.in_flight_in(span, read.ts))?;
         if !region.range.covers(span) {
             return None;
         }
 
         let cache = &self.inner.caches.rows;
         let mut rest = Some(span.clone());
-        let mut buffer = Vec::with_capacity(FIRST_BYTES);
+        let mut buffer = Vec::with_capacity(INITIAL_BUFFER_BYTES);
         let mut rows = 0;
         let has_room = |rows: usize, buffer: &[u8]| rows < limit && buffer.len() < PAGE_BYTES;
         while let Some(range) = rest.as_mut().filter(|_| has_room(rows, &buffer)) {
@@ -106,7 +106,7 @@ impl Service {
 
     /// Returns the region if this store has every write of it that is visible at the read's timestamp, and no further
     /// one can follow. `in_flight` finds an unfinished write of the keys to be read.
-    fn begin_cached(
+    fn begin_cached_read(
         &self,
         read: CachedRead,
         in_flight: impl FnOnce(&ConcurrencyManager) -> Option<InFlight>,

@@ -10,13 +10,13 @@ use raftstore::{RegionSnapshot, Target};
 use super::{Caches, SharedGraph};
 use crate::{
     Clock, RegionStore, Spawn,
-    graphs::{GraphId, MAX_CHANGED},
+    graphs::{GraphId, MAX_CHANGED_KEYS},
     mvcc::{MvccError, Reader},
     service::RequestContext,
 };
 
 /// The number of entries that one step adds to a graph: about a tenth of a second of work.
-const STEP_ENTRIES: usize = 256;
+const ENTRIES_PER_STEP: usize = 256;
 
 /// What a task needs to work on one graph.
 struct GraphTask {
@@ -44,13 +44,13 @@ impl RequestContext<'_> {
     pub(in crate::service) fn start_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
         let task = self.graph_task(id, graph, range);
         let mut build = GraphBuild { snapshot: task.snapshot(), task };
-        run_in_steps(&self.inner.spawn, Box::new(move || build.step()));
+        run_in_steps(&self.inner.spawner, Box::new(move || build.step()));
     }
 
     /// Starts the task that `GraphCache::begin_update` has asked for.
     pub(in crate::service) fn start_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
         let mut update = GraphUpdate(self.graph_task(id, graph, range));
-        run_in_steps(&self.inner.spawn, Box::new(move || update.step()));
+        run_in_steps(&self.inner.spawner, Box::new(move || update.step()));
     }
 
     fn graph_task(&self, id: GraphId, graph: SharedGraph, remaining_range: KeyRange) -> GraphTask {
@@ -102,11 +102,11 @@ impl GraphBuild {
         let walk = Reader::new(&*snapshot.engine).committed(
             &task.remaining_range,
             Timestamp::MAX,
-            MAX_CHANGED,
+            MAX_CHANGED_KEYS,
             |key, value| {
                 graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
                 entries += 1;
-                Ok(entries < STEP_ENTRIES)
+                Ok(entries < ENTRIES_PER_STEP)
             },
         );
         let Ok(Some(walk)) = walk else {
@@ -138,7 +138,7 @@ impl GraphUpdate {
     /// Takes the next changed keys into the graph. Returns whether there were any.
     fn step(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
-        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, STEP_ENTRIES);
+        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, ENTRIES_PER_STEP);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
 

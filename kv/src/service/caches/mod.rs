@@ -35,7 +35,7 @@ use crate::{
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
 /// cache can skip a whole group whose key range it does not hold.
-const CHUNK_OPS: usize = 64;
+const WRITE_OPS_PER_CHUNK: usize = 64;
 
 /// The graph of one range of a vector index, with the versions that it has taken in last.
 pub(super) struct CachedGraph {
@@ -53,7 +53,7 @@ pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
     pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
     pub(super) rows: RwLock<RowCache>,
-    pub(super) fills: Mutex<FillQueue>,
+    pub(super) fill_queue: Mutex<FillQueue>,
     pub(super) cached_reads: CachedReadCounts,
     pub(super) read_leases: read_leases::ReadLeaseTable,
     pub(super) sequences: Mutex<SequenceTable>,
@@ -108,8 +108,9 @@ impl Observer for Caches {
         }
 
         // A chunk without bounds is shown to each cache.
-        let bounds_of = |chunk| if ops.len() > CHUNK_OPS { key_bounds(chunk) } else { None };
-        let chunks = SmallVec::<[_; 1]>::from_iter(ops.chunks(CHUNK_OPS).map(|chunk| (chunk, bounds_of(chunk))));
+        let bounds_of = |chunk| if ops.len() > WRITE_OPS_PER_CHUNK { key_bounds(chunk) } else { None };
+        let chunks =
+            SmallVec::<[_; 1]>::from_iter(ops.chunks(WRITE_OPS_PER_CHUNK).map(|chunk| (chunk, bounds_of(chunk))));
 
         let mut blocks = self.blocks.lock();
         for (chunk, bounds) in &chunks {

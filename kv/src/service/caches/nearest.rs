@@ -14,7 +14,7 @@ use raftstore::RegionSnapshot;
 use super::CachedGraph;
 use crate::{
     DistanceToQuery, KeyTest, Reply, VectorSearch,
-    graphs::{GraphNeed, RecentVersions},
+    graphs::{GraphBuildNeed, RecentVersions},
     mvcc::{
         MvccError, Reader,
         scan::{PageEnd, scan_page},
@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// A range with fewer entries gets no graph, because comparing all of them is about as fast.
-const MIN_ENTRIES: usize = 256;
+const MIN_GRAPH_ENTRIES: usize = 256;
 /// A search for more entries than this reads all of them instead of using a graph.
-const MAX_COUNT: u32 = 8192;
+const MAX_GRAPH_SEARCH_RESULTS: u32 = 8192;
 
 /// The `count` nearest of the entries that were offered.
 struct NearestEntries {
@@ -162,7 +162,7 @@ impl RequestContext<'_> {
         if is_due {
             self.start_update(id, Arc::clone(&graph), part.clone());
         }
-        if search.count > MAX_COUNT {
+        if search.count > MAX_GRAPH_SEARCH_RESULTS {
             return None;
         }
 
@@ -197,8 +197,8 @@ impl RequestContext<'_> {
         let cache = &self.inner.caches.graphs;
         let now = self.inner.clock.now();
         let need = cache.lock().need(index, &index_range, now);
-        if need != GraphNeed::Build {
-            return Ok(need == GraphNeed::Wait);
+        if need != GraphBuildNeed::Build {
+            return Ok(need == GraphBuildNeed::Wait);
         }
         if !is_worth_a_graph(snapshot, &index_range)? {
             return Ok(false);
@@ -208,7 +208,7 @@ impl RequestContext<'_> {
         let graph = Arc::new(RwLock::new(CachedGraph { vectors, recent_versions: RecentVersions::default() }));
         let mut cache = cache.lock();
         // Another search may have started the build in the meantime.
-        if cache.need(index, &index_range, now) == GraphNeed::Build {
+        if cache.need(index, &index_range, now) == GraphBuildNeed::Build {
             let id = cache.begin_build(Arc::clone(&graph), index, &index_range, now);
             drop(cache);
             self.start_build(id, graph, index_range);
@@ -222,7 +222,7 @@ fn is_worth_a_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool,
     let mut entries = 0;
     let walk = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
         entries += 1;
-        Ok(entries < MIN_ENTRIES)
+        Ok(entries < MIN_GRAPH_ENTRIES)
     })?;
-    Ok(entries >= MIN_ENTRIES || walk.is_some_and(|walk| walk.range != *range))
+    Ok(entries >= MIN_GRAPH_ENTRIES || walk.is_some_and(|walk| walk.range != *range))
 }

@@ -53,7 +53,7 @@ const MAX_WATCHES: usize = 1024;
 /// A watch or a read index that nobody has asked for in this time is dropped.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long after a grant a region is kept from hibernating, which would end its leader lease.
-const KEEP_AWAKE: Duration = Duration::from_secs(1);
+const HIBERNATION_DELAY: Duration = Duration::from_secs(1);
 
 /// When a store grants read leases.
 #[derive(Clone, Copy, Debug)]
@@ -200,7 +200,8 @@ impl Inner {
         if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { remaining }
     }
 
-    /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every [`KEEP_AWAKE`].
+    /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every
+    /// [`HIBERNATION_DELAY`].
     pub(in crate::service) fn maintain_read_leases(&self) {
         let now = self.clock.now();
         let mut idle_tables = Vec::new();
@@ -210,7 +211,7 @@ impl Inner {
                 idle_tables.push(*table);
             } else if let Some(period) = &mut watch.quiet_period {
                 period.grants.retain(|_, grant| now.since(grant.granted_at) < IDLE_TIMEOUT);
-                for grant in period.grants.values().filter(|grant| now.since(grant.granted_at) < KEEP_AWAKE) {
+                for grant in period.grants.values().filter(|grant| now.since(grant.granted_at) < HIBERNATION_DELAY) {
                     busy_regions.insert(grant.leadership.region, grant.leadership);
                 }
             }

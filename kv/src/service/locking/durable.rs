@@ -52,7 +52,7 @@ impl DurableLockRegions {
 impl RequestContext<'_> {
     /// Finds out whether earlier leaders have left durable row locks in the region, unless that is known.
     pub(in crate::service) fn look_for_durable_locks(&self, snapshot: &RegionSnapshot) {
-        let durable = &self.inner.row_locks.durable;
+        let durable = &self.inner.row_locks.durable_lock_regions;
         let region = &snapshot.region;
         let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
         if durable.scans.read().get(&region.id) == Some(&period)
@@ -74,7 +74,7 @@ impl RequestContext<'_> {
         rows: &[Bytes],
         mode: RowLockMode,
     ) -> Result<Option<(Bytes, Lock)>, MvccError> {
-        if !self.inner.row_locks.durable.contains(self.target.region) {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.target.region) {
             return Ok(None);
         }
 
@@ -91,7 +91,7 @@ impl RequestContext<'_> {
     /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read,
     /// returns timestamp zero, an unknown transaction.
     pub(in crate::service) fn durable_blocker(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
-        if !self.inner.row_locks.durable.contains(self.target.region) {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.target.region) {
             return None;
         }
         let snapshot = self.inner.store.engine_snapshot();

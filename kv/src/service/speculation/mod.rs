@@ -30,7 +30,7 @@ use crate::{Instant, RegionStore, Reply, planted::Planted, row_locks::LockScope}
 
 /// After a prewrite that took this long, the leader sends its commit index to the caller's replica at once. On a faster
 /// network that message costs more than the speculations that it would save.
-const SLOW_PREWRITE: Duration = Duration::from_millis(20);
+const SLOW_PREWRITE_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// Adds a write to the store's [`RecentWrites`] when it is dropped. That must happen after the outcome of the proposal
 /// is known, and before its in-memory locks and latches are released.
@@ -75,7 +75,7 @@ impl<'a> RequestContext<'a> {
     /// Lets the replica on `caller` apply a slow prewrite before the session's next statement. Returns the index that
     /// it will reach, or 0 if nothing was sent.
     pub(super) fn push_commit_index(&self, caller: StoreId, started_at: Instant) -> u64 {
-        if self.inner.clock.now().since(started_at) < SLOW_PREWRITE {
+        if self.inner.clock.now().since(started_at) < SLOW_PREWRITE_THRESHOLD {
             return 0;
         }
         let Some((view, index)) = self.inner.store.applied(&self.target) else { return 0 };

@@ -51,12 +51,12 @@ use proto::{
     },
 };
 
-use super::{CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
+use super::{CommitJob, MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
 use crate::{
     Error, Reply,
     client::{
         Client, CommitOptions, Route,
-        backoff::{Backoff, MANY_KEYS, write_timeout},
+        backoff::{Backoff, LARGE_WRITE_KEYS, write_timeout},
         buffer::{self, Buffer, BufferLookup},
         commit,
         locks::{
@@ -221,7 +221,7 @@ impl Txn {
         let config = &self.inner.client.inner.config;
         let (is_full, is_flush_due, is_primary_lost) = {
             let state = self.state()?;
-            let is_full = state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows;
+            let is_full = state.buffer.memory_bytes() > config.spill_bytes || state.locks.len() > config.spill_rows;
             let is_flush_due = state.buffer.len() >= config.flush_keys;
             let is_primary_lost = state
                 .spill_state
@@ -246,7 +246,7 @@ impl Txn {
     /// Makes a large transaction verify its row locks whenever it sends writes to the stores before its commit. It
     /// fails if it has lost the lock of a written row. See [`Txn::guard_rows`].
     pub fn guard_spills(&self) {
-        self.inner.state.lock().guard_spills = true;
+        self.inner.state.lock().verifies_locks_on_spill = true;
     }
 
     /// Frees the client's memory if the transaction has more than `spill_rows` row locks:
@@ -311,7 +311,7 @@ impl Txn {
             };
             let _ = sender.send(result);
         };
-        self.inner.client.inner.spawn.spawn_bulk(task.boxed());
+        self.inner.client.inner.spawner.spawn_bulk(task.boxed());
         Ok(())
     }
 
@@ -369,7 +369,7 @@ impl Txn {
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
             locked_keys.push(key.clone());
-            if state.guarded_keys.remove(key) || state.guard_spills {
+            if state.guarded_keys.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }
@@ -475,7 +475,7 @@ impl Txn {
 
             // The outcome is known, so the guard need not ask the primary when it is dropped.
             locks_guard.is_resolved.store(true, Ordering::SeqCst);
-            locks_guard.clone().resolve_later(commit_ts);
+            locks_guard.clone().resolve_in_background(commit_ts);
             Ok(commit_ts)
         })
     }
@@ -518,7 +518,7 @@ impl SpillState {
                 locks_guard.heartbeat().await;
             }
         };
-        client.inner.spawn.spawn(heartbeats.boxed());
+        client.inner.spawner.spawn(heartbeats.boxed());
 
         SpillState {
             locks_guard,
@@ -534,7 +534,7 @@ impl SpillState {
 impl SpilledLocksGuard {
     /// Counts the sorted `keys`, and widens the per-index key ranges in `extents` so that they include them.
     fn add_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        fn index_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
+        fn index_prefix_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
             key.first_chunk()
         }
 
@@ -545,12 +545,12 @@ impl SpilledLocksGuard {
             // The keys of one index are adjacent.
             let mut high = low;
             count += 1;
-            while let Some(key) = keys.next_if(|key| index_of(key) == index_of(low)) {
+            while let Some(key) = keys.next_if(|key| index_prefix_of(key) == index_prefix_of(low)) {
                 high = key;
                 count += 1;
             }
 
-            let index = Bytes::copy_from_slice(index_of(low).map_or(&[][..], |index| index));
+            let index = Bytes::copy_from_slice(index_prefix_of(low).map_or(&[][..], |index| index));
             let low = Bytes::copy_from_slice(low);
             let high = Bytes::copy_from_slice(high);
             let (first, last) = extents.entry(index).or_insert_with(|| (low.clone(), high.clone()));
@@ -602,7 +602,7 @@ impl SpilledLocksGuard {
             .into_iter()
             .map(|group| self.prewrite(batch, group).boxed())
             .collect();
-        stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL_LARGE_REQUESTS).try_collect::<()>().await?;
         self.is_primary_written.store(true, Ordering::SeqCst);
 
         // The row locks must have lasted until the stored locks took over, so they are verified only now.
@@ -657,7 +657,7 @@ impl SpilledLocksGuard {
         let timeout = write_timeout(key_count, backoff.attempt_timeout());
         let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
         let is_lost = matches!(attempt, AttemptOutcome::Lost(_));
-        if key_count >= MANY_KEYS {
+        if key_count >= LARGE_WRITE_KEYS {
             *deadline = client.renew_deadline(*deadline, &attempt, backoff);
         }
 
@@ -689,8 +689,8 @@ impl SpilledLocksGuard {
         self.client.resolve_ranges(self.ranges(), self.start_ts, commit_ts).await
     }
 
-    fn resolve_later(self: Arc<Self>, commit_ts: Timestamp) {
-        let spawn = self.client.inner.spawn.clone();
+    fn resolve_in_background(self: Arc<Self>, commit_ts: Timestamp) {
+        let spawn = self.client.inner.spawner.clone();
         let task = async move {
             if let Err(error) = self.resolve(commit_ts).await {
                 // A transaction that runs into the remaining locks will check the primary, and resolve them.
@@ -786,7 +786,7 @@ impl Client {
         };
 
         let ranges = Vec::from_iter(ranges.into_iter().map(|range| send(range).boxed()));
-        stream::iter(ranges).buffer_unordered(MAX_PARALLEL_FULL).try_collect().await
+        stream::iter(ranges).buffer_unordered(MAX_PARALLEL_LARGE_REQUESTS).try_collect().await
     }
 }
 
@@ -810,7 +810,7 @@ impl Drop for SpilledLocksGuard {
             is_paced: AtomicBool::new(false),
         };
 
-        let spawn = self.client.inner.spawn.clone();
+        let spawn = self.client.inner.spawner.clone();
         let task = async move {
             // The primary comes first: a commit whose answer was lost may have succeeded.
             let outcome = guard.client.roll_back_primary(&guard.primary, guard.start_ts, guard.client.deadline()).await;

@@ -29,7 +29,7 @@ use super::{InFlightSpill, SpillBatch, SpillState};
 use crate::{
     Client, Error, Txn,
     client::{
-        buffer::NEWEST,
+        buffer::NEWEST_GENERATION,
         commit::SerializableReads,
         locks::resolver::TxnOutcome,
         read::{unexpected_key_error, wrong_answer},
@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Only the primary lock of a prepared transaction has this much time left.
-const ENDLESS: Duration = Duration::from_millis(PREPARED_TTL_MS / 2);
+const PREPARED_TTL_THRESHOLD: Duration = Duration::from_millis(PREPARED_TTL_MS / 2);
 
 /// What any client needs to finish a prepared transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Txn {
     pub fn written_ranges(&self) -> Vec<KeyRange> {
         let state = self.inner.state.lock();
         let everything = KeyRange::default();
-        let buffered = state.buffer.range(&everything, NEWEST).map(|(key, _)| prefix_range(&key));
+        let buffered = state.buffer.range(&everything, NEWEST_GENERATION).map(|(key, _)| prefix_range(&key));
         buffered.chain(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())).collect()
     }
 
@@ -145,13 +145,13 @@ impl Txn {
         let (mut keys, mut ranges) = {
             let state = self.state()?;
             let everything = KeyRange::default();
-            let written = state.buffer.range(&everything, NEWEST).map(|(key, _)| key);
+            let written = state.buffer.range(&everything, NEWEST_GENERATION).map(|(key, _)| key);
             let keys = Vec::from_iter(written.chain(state.locks.locked_keys().cloned()));
             (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())))
         };
 
         keys.sort_unstable();
-        for (_, group) in self.client().group(keys, |key| key, self.client().deadline()).await? {
+        for (_, group) in self.client().group_by_region(keys, |key| key, self.client().deadline()).await? {
             if let (Some(first), Some(last)) = (group.first(), group.last()) {
                 ranges.push(KeyRange::new(first.clone(), prefix_range(last).end));
             }
@@ -204,7 +204,7 @@ impl PreparingTxn {
                 let snapshot = self.reads.snapshot;
                 let commit_ts = client.timestamp().await?;
                 let validation =
-                    ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, passes_prepared: false };
+                    ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, may_push_prepared: false };
                 client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
             }
 
@@ -256,7 +256,7 @@ impl Client {
             Ok(match status {
                 TxnOutcome::Committed(commit_ts) => PreparedState::Ended(Some(commit_ts)),
                 TxnOutcome::RolledBack => PreparedState::Ended(None),
-                TxnOutcome::Alive(time_left) if time_left > ENDLESS => PreparedState::Prepared,
+                TxnOutcome::Alive(time_left) if time_left > PREPARED_TTL_THRESHOLD => PreparedState::Prepared,
                 TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => PreparedState::Preparing,
             })
         })
@@ -328,12 +328,12 @@ impl Client {
                 return Ok(false);
             }
             let status = self.lock_owner_status(lock, None, deadline).await?;
-            Ok(matches!(status, TxnOutcome::Alive(time_left) if time_left > ENDLESS))
+            Ok(matches!(status, TxnOutcome::Alive(time_left) if time_left > PREPARED_TTL_THRESHOLD))
         })
     }
 
     /// If the owner of `lock` is a prepared transaction, pushes its commit above `ts` and returns true.
-    pub(in crate::client) fn pass_prepared<'a>(
+    pub(in crate::client) fn push_if_prepared<'a>(
         &'a self,
         lock: &'a LockRecord,
         ts: Timestamp,

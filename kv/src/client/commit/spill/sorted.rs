@@ -10,12 +10,12 @@ use proto::{
     wire::{PrewriteRequest, SortedWrites},
 };
 
-use super::{MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, PrewriteAttempt, SpillBatch, SpilledLocksGuard};
+use super::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, PrewriteAttempt, SpillBatch, SpilledLocksGuard};
 use crate::{
     Client, Error, SortedRun, SortedRunBuilder, Txn,
     client::{
         backoff::Backoff,
-        locks::resolver::{SWEEP, TxnOutcome},
+        locks::resolver::{RESOLVE_BATCH_LOCKS, TxnOutcome},
         read::unexpected_key_error,
     },
     error::KeyErrorClass,
@@ -118,7 +118,7 @@ impl SpilledLocksGuard {
             requests.push(self.prewrite_rows(batch, part, rows, &skipped).boxed());
         }
 
-        stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL_LARGE_REQUESTS).try_collect::<()>().await?;
         *part.skipped_rows.lock() = skipped.into_inner().sort()?;
         Ok(())
     }
@@ -185,8 +185,12 @@ impl SpilledLocksGuard {
                     rows = rest;
                 }
                 Some(KeyErrorClass::Locked(lock)) => match client.lock_owner_status(&lock, None, deadline).await? {
-                    TxnOutcome::Committed(commit_ts) => client.resolve(&lock, commit_ts, SWEEP, deadline).await?,
-                    TxnOutcome::RolledBack => client.resolve(&lock, Timestamp::ZERO, SWEEP, deadline).await?,
+                    TxnOutcome::Committed(commit_ts) => {
+                        client.resolve(&lock, commit_ts, RESOLVE_BATCH_LOCKS, deadline).await?
+                    }
+                    TxnOutcome::RolledBack => {
+                        client.resolve(&lock, Timestamp::ZERO, RESOLVE_BATCH_LOCKS, deadline).await?
+                    }
                     // Sorted writes never wait. The next request lets the store skip this transaction's keys.
                     _ => writes.running_txns.push(lock.start_ts),
                 },
