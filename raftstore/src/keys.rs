@@ -39,12 +39,12 @@ use crate::{log::Position, region::merge::MergeState};
 /// store.
 pub const COMMAND_FORMAT: u32 = 1;
 
-pub(crate) const VERSION: u8 = 1;
-const REGION: u8 = b'R';
-const APPLY: u8 = b'A';
-const TOMBSTONE: u8 = b'T';
-const SNAPSHOT: u8 = b'S';
-const MERGES: u8 = b'M';
+pub(crate) const FORMAT_VERSION: u8 = 1;
+const REGION_STATE_PREFIX: u8 = b'R';
+const APPLY_STATE_PREFIX: u8 = b'A';
+const TOMBSTONE_PREFIX: u8 = b'T';
+const SNAPSHOT_MARKER_PREFIX: u8 = b'S';
+const MERGE_STATE_PREFIX: u8 = b'M';
 /// The key in `meta` under which each sync of the state engine writes its number.
 pub(crate) const SYNC_NUMBER_KEY: &[u8] = b"W";
 
@@ -95,27 +95,27 @@ fn key(kind: u8, region: RegionId) -> Bytes {
 
 /// Key of a region's state in `meta`.
 pub fn region_key(region: RegionId) -> Bytes {
-    key(REGION, region)
+    key(REGION_STATE_PREFIX, region)
 }
 
 /// First key of all region states in `meta`, and the first key after them.
 pub fn region_keys() -> (Bytes, Bytes) {
-    (Bytes::from_static(&[REGION]), Bytes::from_static(&[REGION + 1]))
+    (Bytes::from_static(&[REGION_STATE_PREFIX]), Bytes::from_static(&[REGION_STATE_PREFIX + 1]))
 }
 
 /// Key of a region's apply state in `meta`.
 pub fn apply_key(region: RegionId) -> Bytes {
-    key(APPLY, region)
+    key(APPLY_STATE_PREFIX, region)
 }
 
 /// Key of a region's tombstone in `meta`.
 pub fn tombstone_key(region: RegionId) -> Bytes {
-    key(TOMBSTONE, region)
+    key(TOMBSTONE_PREFIX, region)
 }
 
 /// First key of all tombstones in `meta`, and the first key after them.
 pub fn tombstone_keys() -> (Bytes, Bytes) {
-    (Bytes::from_static(&[TOMBSTONE]), Bytes::from_static(&[TOMBSTONE + 1]))
+    (Bytes::from_static(&[TOMBSTONE_PREFIX]), Bytes::from_static(&[TOMBSTONE_PREFIX + 1]))
 }
 
 /// The region whose record in `meta` has this key.
@@ -126,24 +126,28 @@ pub fn region_of_key(key: &[u8]) -> Result<RegionId, BadRecord> {
 
 /// Returns the `meta` key of the marker record that exists while a region is installing a Raft snapshot.
 pub fn snapshot_key(region: RegionId) -> Bytes {
-    key(SNAPSHOT, region)
+    key(SNAPSHOT_MARKER_PREFIX, region)
 }
 
 /// Key of a region's merge state in `meta`.
 pub fn merges_key(region: RegionId) -> Bytes {
-    key(MERGES, region)
+    key(MERGE_STATE_PREFIX, region)
 }
 
 /// First key of all snapshot markers in `meta`, and the first key after them.
 pub fn snapshot_keys() -> (Bytes, Bytes) {
-    (Bytes::from_static(&[SNAPSHOT]), Bytes::from_static(&[SNAPSHOT + 1]))
+    (Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX]), Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX + 1]))
 }
 
 fn strip_version<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
-        Some((&VERSION, rest)) => Err(bad_record(description, format!("{} bytes after the version", rest.len()))),
-        Some((other, _)) => Err(bad_record(description, format!("version {other}, this program knows {VERSION}"))),
+        Some((&FORMAT_VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
+        Some((&FORMAT_VERSION, rest)) => {
+            Err(bad_record(description, format!("{} bytes after the version", rest.len())))
+        }
+        Some((other, _)) => {
+            Err(bad_record(description, format!("version {other}, this program knows {FORMAT_VERSION}")))
+        }
         None => Err(bad_record(description, "empty")),
     }
 }
@@ -152,7 +156,7 @@ fn strip_version<'a>(description: &'static str, bytes: &'a [u8], body: Option<us
 pub fn encode_region(region: &Region) -> Bytes {
     let region = wire::Region::from(region);
     let mut value = BytesMut::with_capacity(1 + region.encoded_len());
-    value.put_u8(VERSION);
+    value.put_u8(FORMAT_VERSION);
     region.encode(&mut value).expect("a buffer grows");
     value.freeze()
 }
@@ -168,7 +172,7 @@ pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
 /// Encodes an apply state record.
 pub fn encode_apply(state: ApplyState) -> Bytes {
     let mut value = BytesMut::with_capacity(25);
-    value.put_u8(VERSION);
+    value.put_u8(FORMAT_VERSION);
     value.put_u64(state.applied.index.0);
     value.put_u64(state.applied.term.0);
     value.put_u64(state.commit.0);
@@ -189,7 +193,7 @@ pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
 /// Encodes a tombstone record.
 pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
     let mut value = BytesMut::with_capacity(41);
-    value.put_u8(VERSION);
+    value.put_u8(FORMAT_VERSION);
     value.put_u64(tombstone.peer.0);
     value.put_u64(tombstone.epoch.conf_ver);
     value.put_u64(tombstone.epoch.version);
@@ -218,7 +222,7 @@ pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
 pub fn encode_merges(merges: &MergeState) -> Bytes {
     let record = merges.to_wire();
     let mut value = BytesMut::with_capacity(1 + record.encoded_len());
-    value.put_u8(VERSION);
+    value.put_u8(FORMAT_VERSION);
     record.encode(&mut value).expect("a buffer grows");
     value.freeze()
 }
@@ -234,7 +238,7 @@ pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
 /// Encodes a log position.
 pub fn encode_position(position: Position) -> Bytes {
     let mut value = BytesMut::with_capacity(17);
-    value.put_u8(VERSION);
+    value.put_u8(FORMAT_VERSION);
     value.put_u64(position.index.0);
     value.put_u64(position.term.0);
     value.freeze()

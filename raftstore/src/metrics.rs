@@ -11,14 +11,15 @@ use prometheus::{
 use proto::{PD_REGION, RegionId, StoreId};
 
 /// Histogram buckets for durations, in seconds, from 0.1 ms to 10 s.
-const SECONDS: &[f64] = &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
+const DURATION_BUCKETS: &[f64] =
+    &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 /// Histogram buckets for numbers of regions.
-const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];
+const REGION_COUNT_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];
 /// Histogram buckets for sizes in bytes, from an empty log entry to a full batch of Raft messages.
-const BYTES: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
+const SIZE_BUCKETS: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
-const CLASSES: [&str; 2] = ["meta", "user"];
+const REGION_CLASSES: [&str; 2] = ["meta", "user"];
 
 fn region_class(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
@@ -69,8 +70,8 @@ struct ReplicaGauges {
 pub struct Metrics {
     registry: Registry,
     proposals: [ProposalMetrics; 2],
-    pub(crate) log_seconds: Histogram,
-    pub(crate) log_regions: Histogram,
+    pub(crate) log_write_seconds: Histogram,
+    pub(crate) log_write_regions: Histogram,
     pub(crate) log_bytes: Histogram,
     pub(crate) slow_score: IntGauge,
     pub(crate) compaction_debt: IntGauge,
@@ -80,7 +81,7 @@ pub struct Metrics {
     pub(crate) sent: SnapshotTransferMetrics,
     pub(crate) received: SnapshotTransferMetrics,
     replica_gauges: ReplicaGauges,
-    pub(crate) traced: crate::trace::TracedProposals,
+    pub(crate) traced_proposals: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
@@ -102,7 +103,7 @@ impl Metrics {
         let seconds = factory.histograms(
             "propose_seconds",
             "From a proposal to its effect on the leader: log, quorum, apply.",
-            SECONDS,
+            DURATION_BUCKETS,
         );
         let proposal_metrics = |class| ProposalMetrics {
             applied: proposals.with_label_values(&[class, "applied"]),
@@ -123,10 +124,22 @@ impl Metrics {
         };
 
         Metrics {
-            proposals: CLASSES.map(proposal_metrics),
-            log_seconds: factory.histogram("log_write_seconds", "One write of the Raft log, with its sync.", SECONDS),
-            log_regions: factory.histogram("log_write_regions", "Regions in one write of the Raft log.", COUNTS),
-            log_bytes: factory.histogram("log_write_bytes", "Bytes of entries in one write of the Raft log.", BYTES),
+            proposals: REGION_CLASSES.map(proposal_metrics),
+            log_write_seconds: factory.histogram(
+                "log_write_seconds",
+                "One write of the Raft log, with its sync.",
+                DURATION_BUCKETS,
+            ),
+            log_write_regions: factory.histogram(
+                "log_write_regions",
+                "Regions in one write of the Raft log.",
+                REGION_COUNT_BUCKETS,
+            ),
+            log_bytes: factory.histogram(
+                "log_write_bytes",
+                "Bytes of entries in one write of the Raft log.",
+                SIZE_BUCKETS,
+            ),
             slow_score: factory.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
             compaction_debt: factory
                 .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
@@ -137,9 +150,9 @@ impl Metrics {
             apply_seconds: factory.histogram(
                 "apply_seconds",
                 "One round of applying, of all regions with work.",
-                SECONDS,
+                DURATION_BUCKETS,
             ),
-            applied_entries: CLASSES.map(|class| entries.with_label_values(&[class])),
+            applied_entries: REGION_CLASSES.map(|class| entries.with_label_values(&[class])),
             sent: transfers("sent"),
             received: transfers("received"),
             replica_gauges: ReplicaGauges {
@@ -150,7 +163,7 @@ impl Metrics {
                 queues: factory.gauges("queue_length", "What waits in the store.", &["queue"]),
             },
             registry,
-            traced: Default::default(),
+            traced_proposals: Default::default(),
         }
     }
 
@@ -166,7 +179,7 @@ impl Metrics {
     /// Sets the gauges from the current replicas and the named queue lengths.
     pub(crate) fn update_gauges(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
         let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.replica_gauges;
-        for (class_index, name) in CLASSES.iter().enumerate() {
+        for (class_index, name) in REGION_CLASSES.iter().enumerate() {
             let samples = || replicas.iter().filter(|replica| region_class(replica.region) == class_index);
             let set = |gauge: &IntGaugeVec, value: u64| gauge.with_label_values(&[name]).set(value as i64);
             set(all, samples().count() as u64);

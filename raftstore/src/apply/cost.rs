@@ -8,28 +8,32 @@ use raft::eraftpb::{Entry, EntryType};
 use crate::effect::{ApplyTask, ApplyWork};
 
 /// The size up to which a proposal is light, in bytes.
-const LIGHT_BYTES: usize = 32 << 10;
+const MAX_LIGHT_PROPOSAL_BYTES: usize = 32 << 10;
 
 // The numbers of fields in `wire::Command`, and in the messages inside it.
-const COMMAND_PROPOSALS: u32 = 2;
-const PROPOSAL_OPS: u32 = 3;
-const CHANGE_SPLIT: u32 = 3;
-const OP_PUT: u32 = 1;
-const OP_DELETE: u32 = 2;
-const OP_DELETE_RANGE: u32 = 3;
-const OP_MOVE: u32 = 4;
-const OP_MARK: u32 = 5;
+const COMMAND_PROPOSALS_FIELD: u32 = 2;
+const PROPOSAL_OPS_FIELD: u32 = 3;
+const CHANGE_SPLIT_FIELD: u32 = 3;
+const OP_PUT_FIELD: u32 = 1;
+const OP_DELETE_FIELD: u32 = 2;
+const OP_DELETE_RANGE_FIELD: u32 = 3;
+const OP_MOVE_FIELD: u32 = 4;
+const OP_MARK_FIELD: u32 = 5;
 
 /// Returns whether applying `entry` writes many keys or waits for the disk, as an ingestion and a split do.
 pub fn is_heavy(entry: &Entry) -> bool {
     let is_light = |number, field: &[u8]| match number {
-        COMMAND_PROPOSALS => {
-            field.len() <= LIGHT_BYTES && has_only_ops(field, &[OP_PUT, OP_DELETE, OP_DELETE_RANGE, OP_MOVE, OP_MARK])
+        COMMAND_PROPOSALS_FIELD => {
+            field.len() <= MAX_LIGHT_PROPOSAL_BYTES
+                && has_only_ops(
+                    field,
+                    &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_DELETE_RANGE_FIELD, OP_MOVE_FIELD, OP_MARK_FIELD],
+                )
         }
         // The command's only other length-delimited field is its region change.
-        _ => all_fields(field, |number, _| number != CHANGE_SPLIT),
+        _ => all_protobuf_fields_match(field, |number, _| number != CHANGE_SPLIT_FIELD),
     };
-    entry.get_entry_type() == EntryType::EntryNormal && !all_fields(&entry.data, is_light)
+    entry.get_entry_type() == EntryType::EntryNormal && !all_protobuf_fields_match(&entry.data, is_light)
 }
 
 /// Like [`is_heavy`], for a proposal that is not encoded yet. `bytes` is the encoded size of its operations.
@@ -37,27 +41,32 @@ pub(crate) fn is_heavy_proposal(proposal: &wire::Proposal, bytes: usize) -> bool
     let is_light = |op: &wire::Op| {
         matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::DeleteRange(_) | Kind::Move(_) | Kind::Mark(_)))
     };
-    bytes > LIGHT_BYTES || !proposal.ops.iter().all(is_light)
+    bytes > MAX_LIGHT_PROPOSAL_BYTES || !proposal.ops.iter().all(is_light)
 }
 
 /// Returns whether applying all of `tasks` takes only one small engine write of single keys, and changes no region.
 pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
-    let is_plain =
-        |number, field: &[u8]| number == COMMAND_PROPOSALS && has_only_ops(field, &[OP_PUT, OP_DELETE, OP_MOVE]);
+    let is_plain = |number, field: &[u8]| {
+        number == COMMAND_PROPOSALS_FIELD && has_only_ops(field, &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_MOVE_FIELD])
+    };
     let mut bytes = 0;
     let mut fits = |entry: &Entry| {
         bytes += entry.data.len();
-        bytes <= LIGHT_BYTES && entry.get_entry_type() == EntryType::EntryNormal && all_fields(&entry.data, is_plain)
+        bytes <= MAX_LIGHT_PROPOSAL_BYTES
+            && entry.get_entry_type() == EntryType::EntryNormal
+            && all_protobuf_fields_match(&entry.data, is_plain)
     };
     tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut fits)))
 }
 
 fn has_only_ops(proposal: &[u8], kinds: &[u32]) -> bool {
-    all_fields(proposal, |number, op| number != PROPOSAL_OPS || all_fields(op, |kind, _| kinds.contains(&kind)))
+    all_protobuf_fields_match(proposal, |number, op| {
+        number != PROPOSAL_OPS_FIELD || all_protobuf_fields_match(op, |kind, _| kinds.contains(&kind))
+    })
 }
 
 /// Returns whether `message` is well-formed, and `accepts` the number and contents of each length-delimited field.
-fn all_fields(mut message: &[u8], accepts: impl Fn(u32, &[u8]) -> bool) -> bool {
+fn all_protobuf_fields_match(mut message: &[u8], accepts: impl Fn(u32, &[u8]) -> bool) -> bool {
     while !message.is_empty() {
         // The varint after the key is either the field's value or its length.
         let (Ok((number, wire_type)), Ok(varint)) = (decode_key(&mut message), decode_varint(&mut message)) else {

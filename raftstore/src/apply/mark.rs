@@ -24,7 +24,7 @@ impl ApplyBatch<'_> {
     /// Takes the engine snapshots that will be hashed for the consistency checks requested by the log entry at
     /// `position`. Call it after that entry is completely applied.
     pub(super) fn take_hash_snapshots(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
-        if self.check_ids.is_empty() {
+        if self.consistency_check_ids.is_empty() {
             return Ok(());
         }
 
@@ -35,7 +35,7 @@ impl ApplyBatch<'_> {
         }
 
         let snapshot = self.engine.snapshot();
-        for id in std::mem::take(&mut self.check_ids) {
+        for id in std::mem::take(&mut self.consistency_check_ids) {
             // Limit the number of engine snapshots that wait to be hashed. Nothing collects them while the log is
             // replayed at startup, so they would pile up.
             if self.hash_tasks.len() < WAITING_AT_MOST {

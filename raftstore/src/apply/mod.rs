@@ -145,20 +145,20 @@ struct ApplyBatch<'a> {
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
-    /// The values written by the first `indexed_ops` operations of `ops`, so that reads see writes that are not in the
-    /// engine yet. Each read first brings this map up to date.
-    pending: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// The key ranges that the range deletions in `ops[..indexed_ops]` cover.
-    deleted: Vec<(Cf, Bytes, Bytes)>,
-    indexed_ops: usize,
+    /// The values written by the first `indexed_op_count` operations of `ops`, so that reads see writes that are not
+    /// in the engine yet. Each read first brings this map up to date.
+    pending_values: HashMap<(Cf, Bytes), Option<Bytes>>,
+    /// The key ranges that the range deletions in `ops[..indexed_op_count]` cover.
+    deleted_ranges: Vec<(Cf, Bytes, Bytes)>,
+    indexed_op_count: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.
-    check_ids: Vec<u64>,
+    consistency_check_ids: Vec<u64>,
     ingest_files: Vec<(Cf, wire::Ingest)>,
     hash_tasks: Vec<HashTask>,
 }
 
 /// Builds the corruption error for an entry.
-fn corrupt(region: &Region, position: Position, reason: impl std::fmt::Display) -> EngineError {
+fn corrupt_entry_error(region: &Region, position: Position, reason: impl std::fmt::Display) -> EngineError {
     let index = position.index.0;
     let term = position.term.0;
     EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {reason}", region.id.0))
@@ -176,10 +176,10 @@ impl<'a> ApplyBatch<'a> {
             planted_uncut_run: applier.planted_uncut_run,
             base_snapshot: OnceLock::new(),
             ops: Vec::new(),
-            pending: HashMap::new(),
-            deleted: Vec::new(),
-            indexed_ops: 0,
-            check_ids: Vec::new(),
+            pending_values: HashMap::new(),
+            deleted_ranges: Vec::new(),
+            indexed_op_count: 0,
+            consistency_check_ids: Vec::new(),
             ingest_files: Vec::new(),
             hash_tasks: Vec::new(),
         }
@@ -230,9 +230,9 @@ impl<'a> ApplyBatch<'a> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
         // Later reads must see what was just written, so drop the cached state.
         self.base_snapshot = Default::default();
-        self.pending.clear();
-        self.deleted.clear();
-        self.indexed_ops = 0;
+        self.pending_values.clear();
+        self.deleted_ranges.clear();
+        self.indexed_op_count = 0;
         Ok(())
     }
 
@@ -252,7 +252,10 @@ impl<'a> ApplyBatch<'a> {
     }
 
     fn apply_entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
-        debug_assert!(self.ingest_files.is_empty() && self.check_ids.is_empty(), "the previous entry is finished");
+        debug_assert!(
+            self.ingest_files.is_empty() && self.consistency_check_ids.is_empty(),
+            "the previous entry is finished"
+        );
         let position = Position { index: LogIndex(entry.index), term: Term(entry.term) };
         let mut outcome = EntryOutcome { position, proposals: Vec::new(), change: None };
         match entry.get_entry_type() {
@@ -261,7 +264,11 @@ impl<'a> ApplyBatch<'a> {
             EntryType::EntryNormal if entry.data.is_empty() => {}
             EntryType::EntryNormal => self.apply_command(region, entry, &mut outcome)?,
             EntryType::EntryConfChange => {
-                return Err(corrupt(region, position, "a membership change of a kind that no version proposes"));
+                return Err(corrupt_entry_error(
+                    region,
+                    position,
+                    "a membership change of a kind that no version proposes",
+                ));
             }
         }
         Ok(outcome)
@@ -274,10 +281,11 @@ impl<'a> ApplyBatch<'a> {
         outcome: &mut EntryOutcome,
     ) -> Result<(), EngineError> {
         let position = outcome.position;
-        let command = wire::Command::decode(entry.data.clone()).map_err(|e| corrupt(region, position, e))?;
+        let command =
+            wire::Command::decode(entry.data.clone()).map_err(|e| corrupt_entry_error(region, position, e))?;
         if command.format != COMMAND_FORMAT {
             let reason = format!("format {}, this version knows {COMMAND_FORMAT}", command.format);
-            return Err(corrupt(region, position, reason));
+            return Err(corrupt_entry_error(region, position, reason));
         }
 
         for proposal in command.proposals {
@@ -285,7 +293,7 @@ impl<'a> ApplyBatch<'a> {
             if verdict.is_ok() {
                 for op in proposal.ops {
                     self.apply_op(op).map_err(|e| match e {
-                        EngineError::Corrupt(reason) => corrupt(region, position, reason),
+                        EngineError::Corrupt(reason) => corrupt_entry_error(region, position, reason),
                         other => other,
                     })?;
                 }
@@ -354,7 +362,7 @@ impl<'a> ApplyBatch<'a> {
                     self.ops.extend(run.dissolve(&op.omitted_keys));
                 }
             }
-            Some(Kind::Mark(mark)) => self.check_ids.push(mark.id),
+            Some(Kind::Mark(mark)) => self.consistency_check_ids.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }
         Ok(())
@@ -383,7 +391,7 @@ impl<'a> ApplyBatch<'a> {
     /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
     fn read_value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
         self.index_new_ops();
-        if let Some(value) = self.pending.get(key) {
+        if let Some(value) = self.pending_values.get(key) {
             return Ok(value.clone());
         }
         if self.is_range_deleted(key) {
@@ -392,35 +400,36 @@ impl<'a> ApplyBatch<'a> {
         self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
-    /// Brings `pending` and `deleted` up to date with `ops`. Only reads call it, so a batch without reads pays nothing.
+    /// Brings `pending_values` and `deleted_ranges` up to date with `ops`. Only reads call it, so a batch without
+    /// reads pays nothing.
     fn index_new_ops(&mut self) {
-        for op in &self.ops[self.indexed_ops..] {
+        for op in &self.ops[self.indexed_op_count..] {
             match op {
                 WriteOp::Put(cf, key, value) => {
-                    self.pending.insert((*cf, key.clone()), Some(value.clone()));
+                    self.pending_values.insert((*cf, key.clone()), Some(value.clone()));
                 }
                 WriteOp::Delete(cf, key) => {
-                    self.pending.insert((*cf, key.clone()), None);
+                    self.pending_values.insert((*cf, key.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
                     // Mark this batch's earlier writes inside the range as deleted. Also remember the range, so that
                     // later reads in this batch do not find the deleted keys in the engine.
-                    for ((pending_cf, key), value) in &mut self.pending {
+                    for ((pending_cf, key), value) in &mut self.pending_values {
                         if pending_cf == cf && key >= start && (end.is_empty() || key < end) {
                             *value = None;
                         }
                     }
-                    self.deleted.push((*cf, start.clone(), end.clone()));
+                    self.deleted_ranges.push((*cf, start.clone(), end.clone()));
                 }
             }
         }
 
-        self.indexed_ops = self.ops.len();
+        self.indexed_op_count = self.ops.len();
     }
 
     /// Returns whether a range deletion in the current apply batch covers the key.
     fn is_range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
-        self.deleted
+        self.deleted_ranges
             .iter()
             .any(|(range_cf, start, end)| range_cf == cf && start <= key && (end.is_empty() || key < end))
     }

@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// The limit on the entries of background tasks and of the tasks that wait for them, in bytes.
-const BACKLOG_BYTES: usize = 64 << 20;
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
 /// The limit on the number of background tasks. A heavy entry may be small, so bytes alone do not limit the lag.
-const BACKLOG_TASKS: usize = 256;
+const MAX_BACKLOG_TASKS: usize = 256;
 
 /// The tasks that may start. Apply `inline` before `background` starts, and report the results in that order too.
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl ApplyRouter {
     /// Returns whether the store must wait for the apply thread before it takes more events. Nothing else limits a
     /// follower's backlog, because it acknowledges entries before it applies them.
     pub fn is_full(&self) -> bool {
-        self.backlog_bytes > BACKLOG_BYTES || self.background.len() > BACKLOG_TASKS
+        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background.len() > MAX_BACKLOG_TASKS
     }
 }
 
@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn the_backlog_is_limited_in_tasks_and_in_bytes() {
-        for tasks in [vec![task(1, "A"); BACKLOG_TASKS], vec![task(1, &"b".repeat(BACKLOG_BYTES / 1024)); 1024]] {
+        for tasks in [vec![task(1, "A"); MAX_BACKLOG_TASKS], vec![task(1, &"b".repeat(MAX_BACKLOG_BYTES / 1024)); 1024]]
+        {
             let mut router = ApplyRouter::default();
             route(&mut router, vec![task(1, "A")]);
             assert!(!router.is_full());

@@ -15,9 +15,9 @@ use crate::{Event, StoreHandle};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
 /// disk reserve between two checks.
-const DISK_EVERY: Duration = Duration::from_millis(250);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The space of deleted records is reclaimed at every so many checks of the disk: about every ten seconds.
-const RECLAIM_EVERY: u64 = 40;
+const DISK_CHECKS_PER_RECLAIM: u64 = 40;
 
 /// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
@@ -71,13 +71,13 @@ impl MaintenanceThread {
                 // A compaction needs space before it frees any.
                 let may_compact = !is_damaged && debt == 0 && handle.disk_room() == DiskRoom::Enough;
                 if may_compact
-                    && checks.is_multiple_of(RECLAIM_EVERY)
+                    && checks.is_multiple_of(DISK_CHECKS_PER_RECLAIM)
                     && let Err(error) = engine.reclaim_space()
                 {
                     debug!(%error, "the space of deleted records was not reclaimed");
                 }
 
-                match commands.recv_timeout(DISK_EVERY) {
+                match commands.recv_timeout(DISK_CHECK_INTERVAL) {
                     Ok(MaintenanceCommand::SyncAndPurge) => {
                         engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;
                         log.purge().map_err(|e| format!("purging the Raft log failed: {e}"))?;

@@ -51,16 +51,16 @@ use crate::{
 
 pub use time_slice::become_bulk_thread;
 pub(crate) use time_slice::try_on_bulk_thread;
-use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
+use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_time_slice};
 
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
-const FRAME_BYTES_ABOUT: usize = 4 << 20;
+const TARGET_MESSAGE_BATCH_BYTES: usize = 4 << 20;
 
 /// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
-/// longer than this, for example in a write stall, workers stop doing so for `AFTER_SLOW_TURN`.
-const SLOW_TURN: Duration = Duration::from_millis(20);
-/// How long worker threads leave all events to the store loop, after one of them has exceeded `SLOW_TURN`.
-const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
+/// longer than this, for example in a write stall, workers stop doing so for `SLOW_TURN_BACKOFF`.
+const SLOW_TURN_THRESHOLD: Duration = Duration::from_millis(20);
+/// How long worker threads leave all events to the store loop, after one of them has exceeded `SLOW_TURN_THRESHOLD`.
+const SLOW_TURN_BACKOFF: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
@@ -71,14 +71,14 @@ thread_local! {
 ///
 /// The thread must mostly wait, have ordinary priority, and hold no lock while it calls a store.
 pub fn become_worker() {
-    set_slice(SHORT_SLICE_NS);
+    set_time_slice(SHORT_SLICE_NS);
     IS_WORKER.set(true);
 }
 
 /// Stops the calling thread from processing a store's events, which [`become_worker`] allowed. Call it before long
 /// CPU-bound work. The kernel may preempt such a thread for a long time, and that would stall the store.
 pub fn cease_to_be_worker() {
-    set_slice(DEFAULT_SLICE_NS);
+    set_time_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
 }
 
@@ -129,7 +129,7 @@ impl RunningStore {
             snapshots: snapshots.queues(),
             stopping: stopping.clone(),
             writes: Vec::new(),
-            applies: Vec::new(),
+            apply_tasks: Vec::new(),
             workers: WorkerTurnState::default(),
         };
 
@@ -137,7 +137,7 @@ impl RunningStore {
         let thread_shared = shared.clone();
         let is_stopping = stopping.clone();
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
-            set_slice(SHORT_SLICE_NS);
+            set_time_slice(SHORT_SLICE_NS);
             let mut held_loop = None;
             if let Err(reason) = catch_panic(|| run(&thread_shared, &mut held_loop, &is_stopping)) {
                 error!(store, reason, "the store stops");
@@ -252,8 +252,8 @@ struct WorkerTurnState {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
-    /// `SLOW_TURN`.
-    not_before: Option<Instant>,
+    /// `SLOW_TURN_THRESHOLD`.
+    backoff_until: Option<Instant>,
     failure: Option<String>,
 }
 
@@ -271,27 +271,27 @@ struct StoreLoop {
     /// The log writes that have not started yet, in order.
     writes: Vec<LogWrite>,
     /// The apply tasks deferred to the next loop iteration, in order.
-    applies: Vec<ApplyTask>,
+    apply_tasks: Vec<ApplyTask>,
     workers: WorkerTurnState,
 }
 
 impl StoreLoop {
     fn is_idle(&self) -> bool {
-        self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
+        self.writes.is_empty() && self.apply_tasks.is_empty() && self.workers.failure.is_none()
     }
 
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
         let started_at = self.clock.now();
-        let may_be_slow = Some(started_at) < self.workers.not_before || self.applier.is_full();
+        let may_be_slow = Some(started_at) < self.workers.backoff_until || self.applier.is_full();
         if self.workers.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
 
         let turns = || {
             let mut events = self.handle.take_events();
-            while self.process_events(events)? && is_one_small_write(&self.applies) {
+            while self.process_events(events)? && is_one_small_write(&self.apply_tasks) {
                 events = self.apply()?;
             }
             Ok(())
@@ -299,8 +299,8 @@ impl StoreLoop {
         self.workers.failure = catch_panic(turns).err();
 
         let now = self.clock.now();
-        if now.since(started_at) > SLOW_TURN {
-            self.workers.not_before = Some(now + AFTER_SLOW_TURN);
+        if now.since(started_at) > SLOW_TURN_THRESHOLD {
+            self.workers.backoff_until = Some(now + SLOW_TURN_BACKOFF);
         }
         // The loop must also wake if its timer is now set too late.
         self.is_idle() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
@@ -326,10 +326,10 @@ impl StoreLoop {
     /// the pending log write. Returns the events that report the applied entries.
     fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
-        let has_deferred_applies = !self.applies.is_empty();
+        let has_deferred_applies = !self.apply_tasks.is_empty();
         let is_apply_urgent = self.process_events(events)?;
         let defers_apply = !is_apply_urgent && !has_deferred_applies && !self.writes.is_empty();
-        if defers_apply || self.applies.is_empty() {
+        if defers_apply || self.apply_tasks.is_empty() {
             return Ok(Vec::new());
         }
         self.apply()
@@ -338,9 +338,9 @@ impl StoreLoop {
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
     /// whether a region that this store leads has entries to apply, or entries have waited for the apply thread.
     fn process_events(&mut self, mut events: Vec<Event>) -> Result<bool, String> {
-        let task_count = self.applies.len();
-        self.applier.collect_results(&mut events, &mut self.applies)?;
-        let has_late_tasks = self.applies.len() > task_count;
+        let task_count = self.apply_tasks.len();
+        self.applier.collect_results(&mut events, &mut self.apply_tasks)?;
+        let has_late_tasks = self.apply_tasks.len() > task_count;
 
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         // Publish before sending: readers must stop using a lease before TimeoutNow leaves.
@@ -356,12 +356,12 @@ impl StoreLoop {
         for task in effects.snapshots {
             self.snapshots.push(task);
         }
-        self.applies.extend(effects.apply);
+        self.apply_tasks.extend(effects.apply);
         Ok(effects.leader_applies || has_late_tasks)
     }
 
     fn apply(&mut self) -> Result<Vec<Event>, String> {
-        self.applier.apply(std::mem::take(&mut self.applies))
+        self.applier.apply(std::mem::take(&mut self.apply_tasks))
     }
 
     /// Performs all pending log writes, with at most one sync.
@@ -371,7 +371,7 @@ impl StoreLoop {
 
         let started_at = self.clock.now();
         self.count_log_write();
-        let _spans = self.handle.counters().traced.record_log_write(sync, |region| {
+        let _spans = self.handle.counters().traced_proposals.record_log_write(sync, |region| {
             let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
         });
@@ -382,14 +382,14 @@ impl StoreLoop {
             let sync = sync && writes.peek().is_none();
             write(&*self.log, batch, sync)?;
         }
-        self.handle.counters().log_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
+        self.handle.counters().log_write_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
         Ok(Some(Event::LogWritten(last)))
     }
 
     fn count_log_write(&self) {
         let regions = || self.writes.iter().flat_map(|write| &write.batch.regions);
         let bytes: usize = regions().flat_map(|(_, log)| &log.entries).map(|entry| entry.data.len()).sum();
-        self.handle.counters().log_regions.observe(regions().count() as f64);
+        self.handle.counters().log_write_regions.observe(regions().count() as f64);
         self.handle.counters().log_bytes.observe(bytes as f64);
     }
 }
@@ -399,7 +399,7 @@ fn send_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMess
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;
     for message in messages {
-        if bytes > 0 && bytes + message.message.len() > FRAME_BYTES_ABOUT {
+        if bytes > 0 && bytes + message.message.len() > TARGET_MESSAGE_BATCH_BYTES {
             send(std::mem::take(&mut frame));
             bytes = 0;
         }
@@ -421,7 +421,7 @@ mod tests {
     fn big_batches_are_cut_and_nothing_is_lost() {
         let message = |bytes: usize| RaftMessage { message: vec![7; bytes].into(), ..RaftMessage::default() };
         let mut frames = Vec::new();
-        let sizes = [10, FRAME_BYTES_ABOUT + 1, 20, FRAME_BYTES_ABOUT - 20, 1];
+        let sizes = [10, TARGET_MESSAGE_BATCH_BYTES + 1, 20, TARGET_MESSAGE_BATCH_BYTES - 20, 1];
         send_in_batches(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
         assert_eq!(frames, [1, 1, 2, 1]);
     }

@@ -15,7 +15,7 @@ pub(super) const DEFAULT_SLICE_NS: u64 = 0;
 const BULK_NICENESS: i32 = 5;
 
 /// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
-pub(super) fn set_slice(slice_ns: u64) {
+pub(super) fn set_time_slice(slice_ns: u64) {
     set_attributes(slice_ns, 0);
 }
 
@@ -53,17 +53,17 @@ fn set_attributes(slice_ns: u64, added_niceness: i32) {
         deadline: u64,
         period: u64,
     }
-    const SIZE: u32 = size_of::<SchedAttr>() as u32;
+    const SCHED_ATTR_SIZE: u32 = size_of::<SchedAttr>() as u32;
 
     let mut attributes = SchedAttr::default();
     // SAFETY: the kernel writes at most SIZE bytes to a struct of that size and layout; 0 is the calling thread.
-    let status = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) };
+    let status = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SCHED_ATTR_SIZE, 0) };
     if status != 0 || attributes.policy != libc::SCHED_OTHER as u32 {
         debug!(policy = attributes.policy, "the thread keeps the time slices it has");
         return;
     }
 
-    attributes.size = SIZE;
+    attributes.size = SCHED_ATTR_SIZE;
     attributes.runtime = slice_ns;
     attributes.nice += added_niceness;
     // SAFETY: the kernel reads SIZE bytes of a struct of that size and layout; 0 is the calling thread.

@@ -11,13 +11,13 @@ use super::{Cf, Cursor, Engine, PART_FAMILIES, Part, Snapshot, WriteBatch, Write
 pub(super) fn check(make: &dyn Fn() -> Arc<dyn Engine>) {
     a_sorted_file_is_laid_over_the_state(&*make(), &*make());
     batches_are_atomic_and_ordered(&*make());
-    snapshots_stand_still(&*make());
-    families_are_apart(&*make());
+    snapshots_ignore_later_writes(&*make());
+    column_families_are_independent(&*make());
     ranges_are_deleted(&*make());
     cursors_walk_inside_their_borders(&*make());
     key_groups_are_found_in_memory_and_in_files(&*make());
-    sizes_grow(&*make());
-    a_range_travels(&*make(), &*make());
+    size_estimates_grow_with_writes(&*make());
+    an_exported_range_can_be_ingested(&*make(), &*make());
     a_big_range_makes_several_parts(&*make(), &*make());
 }
 
@@ -57,7 +57,7 @@ fn batches_are_atomic_and_ordered(engine: &dyn Engine) {
     assert_eq!(get(&*engine.snapshot(), "a").as_deref(), Some("2"));
 }
 
-fn snapshots_stand_still(engine: &dyn Engine) {
+fn snapshots_ignore_later_writes(engine: &dyn Engine) {
     write(engine, vec![put("a", "1"), put("c", "1")]);
     let before = engine.snapshot();
     write(engine, vec![put("a", "2"), put("b", "2"), delete("c")]);
@@ -66,7 +66,7 @@ fn snapshots_stand_still(engine: &dyn Engine) {
     assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "b"]);
 }
 
-fn families_are_apart(engine: &dyn Engine) {
+fn column_families_are_independent(engine: &dyn Engine) {
     let op = |cf, value: &'static str| WriteOp::Put(cf, "k".into(), value.into());
     write(engine, vec![op(Cf::Data, "d"), op(Cf::Lock, "l"), op(Cf::Meta, "m")]);
     write(engine, vec![WriteOp::Delete(Cf::Lock, "k".into())]);
@@ -146,7 +146,7 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     assert_eq!([get(&*snapshot, "e"), get(&*snapshot, "b-00000004")], [Some("filed".into()), Some("filed".into())]);
 }
 
-fn sizes_grow(engine: &dyn Engine) {
+fn size_estimates_grow_with_writes(engine: &dyn Engine) {
     let value = Bytes::from((0..65536u32).flat_map(|i| i.wrapping_mul(2654435761).to_le_bytes()).collect::<Vec<u8>>());
     for i in 0..40u8 {
         let key = Bytes::from(vec![b'k', i]);
@@ -156,7 +156,7 @@ fn sizes_grow(engine: &dyn Engine) {
 }
 
 /// Copies the exported snapshot files in `folder` from one engine to another.
-pub(crate) fn carry(from: &dyn Engine, to: &dyn Engine, folder: &str, parts: &[Part]) {
+pub(crate) fn copy_snapshot_files(from: &dyn Engine, to: &dyn Engine, folder: &str, parts: &[Part]) {
     to.files().create(folder).unwrap();
     for at in 0..parts.len() {
         let bytes = from.files().read(folder, &part_name(at), 0, usize::MAX >> 1).unwrap();
@@ -165,7 +165,7 @@ pub(crate) fn carry(from: &dyn Engine, to: &dyn Engine, folder: &str, parts: &[P
     to.files().sync(folder).unwrap();
 }
 
-fn a_range_travels(source: &dyn Engine, target: &dyn Engine) {
+fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     let lock = |key: &'static str| WriteOp::Put(Cf::Lock, key.into(), "locked".into());
     write(source, vec![put("a", "source"), put("b", "source"), put("c", "source"), lock("c"), put("m", "source")]);
     let snapshot = source.snapshot();
@@ -174,7 +174,7 @@ fn a_range_travels(source: &dyn Engine, target: &dyn Engine) {
     let parts = source.export(&*snapshot, &range, "made").unwrap();
     assert_eq!(parts.iter().map(|p| p.cf).collect::<Vec<_>>(), PART_FAMILIES);
     check_parts(source.files(), "made", &parts).unwrap();
-    carry(source, target, "made", &parts);
+    copy_snapshot_files(source, target, "made", &parts);
 
     write(target, vec![put("a", "target"), put("b", "old"), put("x", "target"), put("k", "old"), lock("l")]);
     let before = target.snapshot();
@@ -210,7 +210,7 @@ fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
     }
     let parts = source.export(&*source.snapshot(), &KeyRange::default(), "made").unwrap();
     assert_eq!(parts.len(), 2, "ten MiB");
-    carry(source, target, "made", &parts);
+    copy_snapshot_files(source, target, "made", &parts);
     target.ingest("made", &parts, Cf::Data).unwrap();
     assert_eq!(keys(&mut *target.snapshot().cursor(Cf::Data, b"", b"")), all);
 }

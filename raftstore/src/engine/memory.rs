@@ -39,7 +39,7 @@ struct State {
     sequence: u64,
     /// The keys that have obsolete versions, each with the sequence number at which the version became obsolete. The
     /// version is dropped once no open snapshot is older than that.
-    garbage: VecDeque<(u64, Cf, Bytes)>,
+    gc_queue: VecDeque<(u64, Cf, Bytes)>,
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     crash_simulation: Option<CrashSimulation>,
     /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
@@ -139,7 +139,7 @@ impl MemoryEngine {
         let state = State {
             maps,
             sequence: 1,
-            garbage: VecDeque::new(),
+            gc_queue: VecDeque::new(),
             crash_simulation: Some(CrashSimulation { synced, unsynced: VecDeque::new() }),
             bad_block: state.bad_block.clone(),
         };
@@ -179,7 +179,7 @@ impl State {
             _ => versions.push((sequence, value)),
         }
         if has_older_version || is_deletion {
-            self.garbage.push_back((sequence, cf, key));
+            self.gc_queue.push_back((sequence, cf, key));
         }
     }
 
@@ -201,7 +201,7 @@ impl State {
 
     /// Drops versions that a snapshot at `oldest` or later can't see.
     fn collect_garbage(&mut self, oldest: u64) {
-        while let Some((_, cf, key)) = self.garbage.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
+        while let Some((_, cf, key)) = self.gc_queue.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
             let map = &mut self.maps[cf as usize];
             let Some(versions) = map.get_mut(&key) else { continue };
 
@@ -402,7 +402,7 @@ impl MemorySnapshot {
         Err(EngineError::Corrupt(reason.into()))
     }
 
-    fn visible(&self, versions: &Versions) -> Option<Bytes> {
+    fn visible_value(&self, versions: &Versions) -> Option<Bytes> {
         versions.iter().rev().find(|(sequence, _)| *sequence <= self.sequence)?.1.clone()
     }
 }
@@ -415,7 +415,7 @@ impl Snapshot for MemorySnapshot {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let state = self.shared.state.read();
         self.check_block(&state, cf, key)?;
-        Ok(state.maps[cf as usize].get(key).and_then(|versions| self.visible(versions)))
+        Ok(state.maps[cf as usize].get(key).and_then(|versions| self.visible_value(versions)))
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
@@ -454,7 +454,7 @@ impl MemoryCursor<'_> {
         } else {
             state.maps[self.cf as usize]
                 .range((from, self.upper()))
-                .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
+                .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
         self.check_current(&state)
     }
@@ -473,7 +473,7 @@ impl MemoryCursor<'_> {
             state.maps[self.cf as usize]
                 .range((Bound::Included(self.lower.clone()), to))
                 .rev()
-                .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
+                .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
         self.check_current(&state)
     }
@@ -577,6 +577,6 @@ mod tests {
         drop(pinned);
         engine.write(WriteBatch { ops: vec![WriteOp::Delete(Cf::Data, "a".into())] }).unwrap();
         let state = engine.shared.state.read();
-        assert!(state.maps.iter().all(BTreeMap::is_empty) && state.garbage.is_empty());
+        assert!(state.maps.iter().all(BTreeMap::is_empty) && state.gc_queue.is_empty());
     }
 }

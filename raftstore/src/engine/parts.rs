@@ -9,7 +9,7 @@ use super::{Cf, EngineError, Files, Snapshot};
 pub const PART_FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
 /// An exported file is closed when its records reach this size: small enough that a broken transfer costs seconds, and
 /// big enough that a region needs few files.
-const PART_BYTES_ABOUT: usize = 8 << 20;
+const TARGET_PART_BYTES: usize = 8 << 20;
 /// The read size for computing a checksum.
 const BLOCK_BYTES: usize = 1 << 20;
 
@@ -55,7 +55,7 @@ pub(super) fn export<'w>(
             let name = part_name(parts.len());
             let mut writer = open(&name)?;
             let mut bytes = 0;
-            while has_record && bytes < PART_BYTES_ABOUT {
+            while has_record && bytes < TARGET_PART_BYTES {
                 let key = cursor.key();
                 let value = cursor.value();
                 writer.put(key, value)?;

@@ -27,7 +27,7 @@ use crate::{
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
     metrics::{Metrics, ReplicaSample, SnapshotCounts},
     region::{ReplicaView, Role, merge::is_newer_epoch, message},
-    snapshot::{RECEIVING_AT_MOST, SnapshotReceiver},
+    snapshot::{MAX_INCOMING_SNAPSHOTS, SnapshotReceiver},
     verify::HashedReplica,
 };
 use inbox::InboxRejection;
@@ -287,7 +287,7 @@ impl StoreHandle {
         let ops = batch.ops;
         let counts = self.shared.metrics.proposals(target.region);
         let started_at = self.shared.clock.now();
-        let _span = self.shared.metrics.traced.start(target.region, bytes);
+        let _span = self.shared.metrics.traced_proposals.start(target.region, bytes);
 
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
         let result = match answer {
@@ -385,16 +385,16 @@ impl StoreHandle {
         }
 
         // The receiver gives its slot back when it is dropped. If none is created, that is done below.
-        let used_slots = self.shared.receiving.fetch_add(1, Ordering::AcqRel);
-        let receiver = if used_slots < RECEIVING_AT_MOST {
+        let used_slots = self.shared.incoming_snapshot_count.fetch_add(1, Ordering::AcqRel);
+        let receiver = if used_slots < MAX_INCOMING_SNAPSHOTS {
             let number = self.shared.next_ticket.fetch_add(1, Ordering::Relaxed);
             let folder = format!("received-{}-{number}", meta.region.id.0);
             SnapshotReceiver::begin(self.shared.clone(), message, meta, folder)
         } else {
-            Err(format!("the store takes {RECEIVING_AT_MOST} snapshots already"))
+            Err(format!("the store takes {MAX_INCOMING_SNAPSHOTS} snapshots already"))
         };
         if receiver.is_err() {
-            self.shared.receiving.fetch_sub(1, Ordering::AcqRel);
+            self.shared.incoming_snapshot_count.fetch_sub(1, Ordering::AcqRel);
         }
         receiver
     }

@@ -199,13 +199,13 @@ fn send_leadership(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> 
 
 /// The number of shards of the copy-on-write map of replicas. Lookups take no lock. Adding or removing a replica copies
 /// one shard, which has about 160 entries with 10,000 regions.
-const SHARDS: usize = 64;
+const SHARD_COUNT: usize = 64;
 
 type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
 
 /// All replicas of a store, by region.
 pub(crate) struct ReplicaRegistry {
-    shards: [ArcSwap<Shard>; SHARDS],
+    shards: [ArcSwap<Shard>; SHARD_COUNT],
     /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
     leadership_watches: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
     /// Maps each region that was merged away since the store started to the region that took it over. Used to redirect
@@ -214,17 +214,17 @@ pub(crate) struct ReplicaRegistry {
     /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
     change_count: AtomicU64,
     /// The regions that this store leads and that are not hibernating.
-    led_awake: Mutex<BTreeSet<RegionId>>,
+    awake_leader_region_ids: Mutex<BTreeSet<RegionId>>,
 }
 
 impl ReplicaRegistry {
     fn new(observations: Vec<ReplicaObservation>) -> Self {
-        let mut shards: [Shard; SHARDS] = std::array::from_fn(|_| Shard::new());
-        let mut led_awake = BTreeSet::new();
+        let mut shards: [Shard; SHARD_COUNT] = std::array::from_fn(|_| Shard::new());
+        let mut awake_leader_region_ids = BTreeSet::new();
         for observation in observations {
             let id = observation.view.region.id;
             if is_awake_leader(&observation.view) {
-                led_awake.insert(id);
+                awake_leader_region_ids.insert(id);
             }
             shards[shard(id)].insert(id, Arc::new(ReplicaShared::new(observation)));
         }
@@ -234,13 +234,14 @@ impl ReplicaRegistry {
             leadership_watches: Mutex::default(),
             merged_into: Mutex::default(),
             change_count: AtomicU64::new(1),
-            led_awake: Mutex::new(led_awake),
+            awake_leader_region_ids: Mutex::new(awake_leader_region_ids),
         }
     }
 
     /// Returns the regions that this store leads and that are not hibernating, except PD's.
     pub(crate) fn awake_leader_regions(&self) -> Vec<Arc<Region>> {
-        let ids: Vec<RegionId> = self.led_awake.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
+        let ids: Vec<RegionId> =
+            self.awake_leader_region_ids.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
         ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view().region.clone())).collect()
     }
 
@@ -294,11 +295,11 @@ impl ReplicaRegistry {
 
         let is_led_awake = is_awake_leader(&observation.view);
         if is_led_awake != is_awake_leader(&before) {
-            let mut led_awake = self.led_awake.lock();
+            let mut awake_leader_region_ids = self.awake_leader_region_ids.lock();
             if is_led_awake {
-                led_awake.insert(region);
+                awake_leader_region_ids.insert(region);
             } else {
-                led_awake.remove(&region);
+                awake_leader_region_ids.remove(&region);
             }
         }
 
@@ -314,7 +315,7 @@ impl ReplicaRegistry {
     fn add(&self, observation: ReplicaObservation, clock: &dyn MonotonicClock) {
         let region = observation.view.region.id;
         if is_awake_leader(&observation.view) {
-            self.led_awake.lock().insert(region);
+            self.awake_leader_region_ids.lock().insert(region);
         }
 
         // The lock is held until the replica is in its shard, so that a concurrent `watch` cannot miss it.
@@ -361,7 +362,7 @@ impl ReplicaRegistry {
 
     /// Removes a replica's published state, and notifies the callers that wait on or watch it.
     pub(crate) fn remove(&self, region: RegionId) {
-        self.led_awake.lock().remove(&region);
+        self.awake_leader_region_ids.lock().remove(&region);
         let watches = self.leadership_watches.lock();
         let removed = self.get(region);
         self.update_shard(region, |shard| shard.remove(&region));
@@ -402,7 +403,7 @@ fn is_awake_leader(view: &ReplicaView) -> bool {
 }
 
 fn shard(region: RegionId) -> usize {
-    region.0 as usize % SHARDS
+    region.0 as usize % SHARD_COUNT
 }
 
 /// The state shared by all `StoreHandle`s of a store and its `StoreCore`.
@@ -415,7 +416,7 @@ pub(crate) struct Shared {
     pending_requests: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
     pub(crate) next_ticket: AtomicU64,
     /// The number of snapshots being received.
-    pub(crate) receiving: AtomicUsize,
+    pub(crate) incoming_snapshot_count: AtomicUsize,
     pub(crate) metrics: Metrics,
     /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
     pub(crate) recent_hashes: RecentHashes,
@@ -441,7 +442,7 @@ impl Shared {
             replicas: ReplicaRegistry::new(replicas),
             pending_requests: Mutex::default(),
             next_ticket: AtomicU64::new(1),
-            receiving: AtomicUsize::new(0),
+            incoming_snapshot_count: AtomicUsize::new(0),
         }
     }
 

@@ -11,9 +11,9 @@ use super::{LogBatch, LogEngine, Position, RegionLog};
 pub(super) fn check(make: &dyn Fn() -> Arc<dyn LogEngine>) {
     state_is_loaded(&*make());
     an_overlapping_append_replaces_the_tail(&*make());
-    a_cut_log_forgets_its_head(&*make());
+    truncation_drops_the_oldest_entries(&*make());
     reads_are_bounded(&*make());
-    a_restarted_log_forgets_everything(&*make());
+    a_reset_drops_all_entries(&*make());
     a_vote_is_kept_without_a_log(&*make());
 }
 
@@ -83,7 +83,7 @@ fn an_overlapping_append_replaces_the_tail(log: &dyn LogEngine) {
     assert!(log.entries(RegionId(1), LogIndex(8), LogIndex(10), u64::MAX, &mut none).is_err());
 }
 
-fn a_cut_log_forgets_its_head(log: &dyn LogEngine) {
+fn truncation_drops_the_oldest_entries(log: &dyn LogEngine) {
     start(log, 1);
     log.write(append(1, 6, &[6, 6, 7, 7]), true).unwrap();
     let cut = |index, term| {
@@ -122,7 +122,7 @@ pub(super) fn restart(region: u64, behind: u64) -> LogBatch {
     LogBatch { regions: vec![(RegionId(region), change)] }
 }
 
-fn a_restarted_log_forgets_everything(log: &dyn LogEngine) {
+fn a_reset_drops_all_entries(log: &dyn LogEngine) {
     // Reset a region's log as a snapshot installation does. Test three cases: a snapshot index past the log's end, one
     // in its middle, and a region that has no log yet.
     for (region, behind) in [(1, 20), (2, 8), (3, 50)] {

@@ -19,7 +19,7 @@ use crate::{
 
 /// The size at which a log file is closed and a new one is started, in bytes. It is small, so that disk space is
 /// reclaimed soon after truncation.
-const FILE_BYTES: u64 = 64 << 20;
+const TARGET_FILE_BYTES: u64 = 64 << 20;
 /// The total size of the log files, in bytes, above which raft-engine purges the oldest files and rewrites their
 /// remaining live entries.
 const PURGE_AT_BYTES: u64 = 512 << 20;
@@ -29,14 +29,14 @@ const COMPRESS_FROM_BYTES: u64 = 16 << 10;
 const LZ4_ACCELERATION: usize = 8;
 
 /// Key of a region's hard state in raft-engine's per-region key-value space.
-const HARD_STATE: &[u8] = b"h";
+const HARD_STATE_KEY: &[u8] = b"h";
 /// Key of the position at which a region's log was truncated.
-const TRUNCATED: &[u8] = b"t";
+const TRUNCATED_STATE_KEY: &[u8] = b"t";
 
 /// A region id for records that belong to no region; real ids start at 1.
 const NO_REGION: u64 = 0;
 /// Key of the dummy record that forces a sync when there is nothing else to write.
-const SYNCED: &[u8] = b"s";
+const FORCE_SYNC_KEY: &[u8] = b"s";
 
 /// Tells raft-engine where an entry keeps its index.
 struct EntryMessageExt;
@@ -80,7 +80,7 @@ impl FileLog {
 
         let config = Config {
             dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{path} is not UTF-8")))?.to_string(),
-            target_file_size: ReadableSize(FILE_BYTES),
+            target_file_size: ReadableSize(TARGET_FILE_BYTES),
             purge_threshold: ReadableSize(PURGE_AT_BYTES),
             batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
             compression_level: Some(LZ4_ACCELERATION),
@@ -123,7 +123,7 @@ impl FileLog {
     }
 
     fn truncated(&self, region: RegionId) -> Result<Option<Position>, LogError> {
-        let Some(bytes) = self.engine.get(region.0, TRUNCATED) else { return Ok(None) };
+        let Some(bytes) = self.engine.get(region.0, TRUNCATED_STATE_KEY) else { return Ok(None) };
         keys::decode_position(&bytes).map(Some).map_err(|e| LogError::Corrupt(format!("{region}: {e}")))
     }
 }
@@ -153,7 +153,7 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
         batch.add_command(region.0, Command::Clean);
         // The new log starts at `truncated`; the change's entries follow it.
         if let Some(start) = change.truncated {
-            batch.put(region.0, TRUNCATED.to_vec(), encode_position(start)).map_err(log_error)?;
+            batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(start)).map_err(log_error)?;
         }
     }
 
@@ -161,12 +161,12 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
         batch.add_entries::<EntryMessageExt>(region.0, &change.entries).map_err(log_error)?;
     }
     if let Some(hard_state) = &change.hard_state {
-        batch.put_message(region.0, HARD_STATE.to_vec(), hard_state).map_err(log_error)?;
+        batch.put_message(region.0, HARD_STATE_KEY.to_vec(), hard_state).map_err(log_error)?;
     }
     if !change.removed
         && let Some(truncated) = change.truncated
     {
-        batch.put(region.0, TRUNCATED.to_vec(), encode_position(truncated)).map_err(log_error)?;
+        batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(truncated)).map_err(log_error)?;
         batch.add_command(region.0, Command::Compact { index: truncated.index.0 + 1 });
     }
     Ok(())
@@ -177,7 +177,7 @@ impl LogEngine for FileLog {
         let Some(truncated) = self.truncated(region)? else { return Ok(None) };
         let hard_state = self
             .engine
-            .get_message::<HardState>(region.0, HARD_STATE)
+            .get_message::<HardState>(region.0, HARD_STATE_KEY)
             .map_err(log_error)?
             .ok_or_else(|| LogError::Corrupt(format!("{region}: no hard state")))?;
 
@@ -196,7 +196,7 @@ impl LogEngine for FileLog {
         let mut hard_states = BTreeMap::new();
         for region in self.engine.raft_groups().into_iter().map(RegionId) {
             if self.truncated(region)?.is_none()
-                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE).map_err(log_error)?
+                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE_KEY).map_err(log_error)?
             {
                 hard_states.insert(region, hard_state);
             }
@@ -248,7 +248,7 @@ impl LogEngine for FileLog {
         // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
         // empty batch.
         let mut writes = raft_engine::LogBatch::default();
-        writes.put(NO_REGION, SYNCED.to_vec(), Vec::new()).map_err(log_error)?;
+        writes.put(NO_REGION, FORCE_SYNC_KEY.to_vec(), Vec::new()).map_err(log_error)?;
         catch_sync_panic(|| self.engine.write(&mut writes, true))
     }
 
@@ -278,7 +278,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = FileLog::open(directory.path()).unwrap();
         log.sync().unwrap();
-        assert!(log.engine.get(NO_REGION, SYNCED).is_some(), "an empty batch would never meet the disk");
+        assert!(log.engine.get(NO_REGION, FORCE_SYNC_KEY).is_some(), "an empty batch would never meet the disk");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::{
     message::{self, DropReason},
     outbox::Outbox,
     snapshot::{self, ReplicaToDestroy},
-    truncate::{CATCHING_UP_TIMES, Truncation},
+    truncate::{CATCH_UP_LIMIT_FACTOR, Truncation},
 };
 use crate::{
     clock::Instant,
@@ -152,7 +152,7 @@ impl Replica {
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
         let has_no_pending_writes = self.applied.index == self.pending_writes.applying_index
-            && self.pending_writes.held_ready <= self.pending_writes.persisted_ready;
+            && self.pending_writes.held_ready_number <= self.pending_writes.persisted_ready_number;
 
         let hard_state = self.node.raft.hard_state();
         let own_region = &self.region;
@@ -242,7 +242,7 @@ impl Replica {
         // if an active peer then needs a snapshot.
         let past_absent_peers =
             self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed_by_active));
-        let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCHING_UP_TIMES);
+        let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCH_UP_LIMIT_FACTOR);
         [past_absent_peers, past_all_peers].into_iter().flatten().fold(matched_by_all, Ord::max)
     }
 

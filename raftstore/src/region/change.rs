@@ -12,7 +12,7 @@ use tracing::{debug, info};
 
 use super::{
     Replica,
-    leader_transfer::{LAG_ENTRIES, PendingLeaderTransfer, Stage},
+    leader_transfer::{MAX_TRANSFEREE_LAG_ENTRIES, PendingLeaderTransfer, Stage},
     membership::{self, ConfChangeStep},
     merge::{MergeProgress, PreparedMerge},
     outbox::{Outbox, Removal},
@@ -28,11 +28,11 @@ use crate::{
 };
 
 /// A learner may be promoted when it lags by at most this many entries: about one or two round trips under load.
-const CAUGHT_UP_ENTRIES: u64 = 1024;
+const MAX_CAUGHT_UP_LAG_ENTRIES: u64 = 1024;
 
 /// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct AdminChanges {
     pending_change: Option<PendingChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
     split_off: Arc<[Arc<Region>]>,
@@ -90,7 +90,7 @@ pub(super) fn refused(reason: impl Into<String>) -> AdminError {
     AdminError::Refused(reason.into())
 }
 
-impl Changes {
+impl AdminChanges {
     pub(super) fn split_off(&self) -> &Arc<[Arc<Region>]> {
         &self.split_off
     }
@@ -284,10 +284,10 @@ impl Replica {
             }
 
             let lag = progress_of(promoted).map_or(last, |p| last - p.matched.0);
-            if lag > CAUGHT_UP_ENTRIES {
+            if lag > MAX_CAUGHT_UP_LAG_ENTRIES {
                 return Err(refused(format!(
                     "{promoted} lacks {lag} entries of {id}: a learner becomes a voter when it lacks at most \
-                     {CAUGHT_UP_ENTRIES}"
+                     {MAX_CAUGHT_UP_LAG_ENTRIES}"
                 )));
             }
         }
@@ -526,8 +526,9 @@ impl Replica {
                 let last = self.node.raft.raft_log.last_index();
                 // Start the transfer only if the new leader is responsive and nearly caught up, because proposals are
                 // blocked until it ends.
-                let is_ready =
-                    |peer: &PeerProgress| peer.peer == to && peer.active && last - peer.matched.0 <= LAG_ENTRIES;
+                let is_ready = |peer: &PeerProgress| {
+                    peer.peer == to && peer.active && last - peer.matched.0 <= MAX_TRANSFEREE_LAG_ENTRIES
+                };
                 if self.progress(now).iter().any(is_ready) {
                     self.node.transfer_leader(to.0);
                     if let Some(leader_transfer) = &mut self.changes.leader_transfer {

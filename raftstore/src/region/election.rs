@@ -20,7 +20,7 @@ use crate::keys::INITIAL;
 
 /// The period over which the voters' campaigns are staggered, in tenths of an election timeout. Each voter has its own
 /// time slot in it, so that they do not split the vote.
-const SPREAD_TENTHS: u32 = 6;
+const CAMPAIGN_STAGGER_TENTHS: u32 = 6;
 
 /// The Raft state that determines when a replica campaigns, relative to the other voters.
 #[derive(Clone, Copy, PartialEq)]
@@ -127,7 +127,7 @@ fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ti
         voters().filter(|peer| (sort_key(*peer), peer.0) < (sort_key(own_peer_id), own_peer_id.0)).count() as u32;
 
     let voter_count = voters().count().max(1) as u32;
-    let slot_ticks = (ticks * SPREAD_TENTHS / 10).div_ceil(voter_count);
+    let slot_ticks = (ticks * CAMPAIGN_STAGGER_TENTHS / 10).div_ceil(voter_count);
 
     // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one
     // tick.

@@ -21,12 +21,12 @@ use super::{Replica, membership};
 use crate::clock::Instant;
 
 /// The number of idle election timeouts after which a leader asks its followers to hibernate.
-const IDLE_ELECTIONS: u32 = 2;
+const IDLE_ELECTION_TIMEOUTS: u32 = 2;
 /// A read under the lease does not restart the idle count, so a region that is only read would keep falling asleep. It
 /// counts as in use if a read wakes it again within this many election timeouts.
-const READ_WINDOW_ELECTIONS: u32 = 6;
+const READ_WINDOW_ELECTION_TIMEOUTS: u32 = 6;
 /// The number of election timeouts for which a region in use stays awake.
-const IN_USE_ELECTIONS: u32 = 30;
+const IN_USE_ELECTION_TIMEOUTS: u32 = 30;
 
 /// A replica's hibernation state.
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(super) struct Hibernation {
     quiet_since: Option<Instant>,
     idle_ticks: u32,
     /// The followers that have agreed to hibernate.
-    agreed: BTreeSet<PeerId>,
+    agreeing_peers: BTreeSet<PeerId>,
     /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
     grace_ticks: u32,
     /// Until when a wake-up by a read shows that the region is in use.
@@ -51,7 +51,7 @@ impl Hibernation {
     fn end(&mut self) {
         self.hibernating = false;
         self.idle_ticks = 0;
-        self.agreed.clear();
+        self.agreeing_peers.clear();
     }
 
     /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
@@ -87,8 +87,9 @@ impl Replica {
             let state = &mut self.hibernation;
             let ticks = self.config.election_ticks;
             // A second wake-up within the window shows that the region is being read, so it stays awake for a while.
-            state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTIONS * ticks } else { 0 };
-            state.read_window_end = Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTIONS * ticks));
+            state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTION_TIMEOUTS * ticks } else { 0 };
+            state.read_window_end =
+                Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTION_TIMEOUTS * ticks));
         }
         self.wake();
     }
@@ -105,7 +106,7 @@ impl Replica {
         let applied = self.applied.index.0;
         let is_log_settled = log.committed == last
             && applied == last
-            && self.pending_writes.held_ready <= self.pending_writes.persisted_ready;
+            && self.pending_writes.held_ready_number <= self.pending_writes.persisted_ready_number;
         let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
         let is_changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
 
@@ -137,7 +138,7 @@ impl Replica {
 
         self.hibernation.idle_ticks += 1;
         let mut others = self.region.peers.iter().filter(|peer| peer.id != self.peer.id);
-        if self.wants_to_hibernate() && others.all(|peer| self.hibernation.agreed.contains(&peer.id)) {
+        if self.wants_to_hibernate() && others.all(|peer| self.hibernation.agreeing_peers.contains(&peer.id)) {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
             self.hibernation.hibernating = true;
             self.node.mut_store().release_cache(self.applied.index);
@@ -145,7 +146,8 @@ impl Replica {
     }
 
     fn wants_to_hibernate(&self) -> bool {
-        self.hibernation.in_use_ticks == 0 && self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
+        self.hibernation.in_use_ticks == 0
+            && self.hibernation.idle_ticks >= IDLE_ELECTION_TIMEOUTS * self.config.election_ticks
     }
 
     /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the
@@ -163,13 +165,13 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeatResponse if self.is_leader() => {
                 if envelope.sleeps {
-                    self.hibernation.agreed.insert(from);
+                    self.hibernation.agreeing_peers.insert(from);
                 } else if self.is_hibernating() {
                     // This follower is awake: it missed the request to hibernate, or was woken. So the leader must wake
                     // too.
                     self.wake();
                 } else {
-                    self.hibernation.agreed.remove(&from);
+                    self.hibernation.agreeing_peers.remove(&from);
                 }
             }
             MessageType::MsgHeartbeat if envelope.sleeps => {}

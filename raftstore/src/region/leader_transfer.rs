@@ -18,7 +18,7 @@ use super::Replica;
 use crate::{api::PeerProgress, clock::Instant, config::Planted, effect::RequestId};
 
 /// A leader transfer starts only once the new leader lags by at most this many log entries.
-pub(super) const LAG_ENTRIES: u64 = 128;
+pub(super) const MAX_TRANSFEREE_LAG_ENTRIES: u64 = 128;
 
 /// A leader transfer that a caller waits for.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Replica {
     /// the region id, so that this store's leaders do not all move to the same store.
     fn pick_transferee(&self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
-        let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
+        let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= MAX_TRANSFEREE_LAG_ENTRIES;
         let is_eligible = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && may_lead(peer.store));
         let candidates: Vec<_> = self.progress(now).into_iter().filter(|p| is_caught_up(p) && is_eligible(p)).collect();
         candidates.get(self.region.id.0 as usize % candidates.len().max(1)).map(|p| p.peer)

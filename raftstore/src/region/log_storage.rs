@@ -39,7 +39,7 @@ pub(crate) struct LogStorage {
     cache_bytes: usize,
     cache_bytes_max: usize,
     /// The snapshot that raft-rs may send to peers that need truncated entries.
-    offered: Option<Snapshot>,
+    offered_snapshot: Option<Snapshot>,
     /// The peers for which raft-rs asked for a snapshot while no suitable one was built.
     wants_snapshot: RefCell<Vec<PeerId>>,
 }
@@ -65,7 +65,7 @@ impl LogStorage {
             cache: VecDeque::new(),
             cache_bytes: 0,
             cache_bytes_max,
-            offered: None,
+            offered_snapshot: None,
             wants_snapshot: RefCell::default(),
         }
     }
@@ -93,7 +93,7 @@ impl LogStorage {
 
     /// Sets or withdraws the snapshot that raft-rs gets when it asks for one to send to a peer.
     pub(crate) fn offer_snapshot(&mut self, snapshot: Option<Snapshot>) {
-        self.offered = snapshot;
+        self.offered_snapshot = snapshot;
     }
 
     /// Restarts the log, empty, after a snapshot at `position`. The log engine has already been reset.
@@ -252,7 +252,7 @@ impl Storage for LogStorage {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         if let Some(offered) =
-            self.offered.as_ref().filter(|offered| self.is_snapshot_usable(offered, request_index, to))
+            self.offered_snapshot.as_ref().filter(|offered| self.is_snapshot_usable(offered, request_index, to))
         {
             return Ok(offered.clone());
         }

@@ -42,11 +42,11 @@ use crate::{
 
 /// The timeout of a merge, in election timeouts. It is short because the source region serves no requests during a
 /// merge.
-const MERGE_TIMEOUT_ELECTIONS: u32 = 2;
+const MERGE_ELECTION_TIMEOUTS: u32 = 2;
 /// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
-const LAG_ENTRIES: u64 = 128;
+const MAX_MERGE_LAG_ENTRIES: u64 = 128;
 /// The Raft entry context that identifies a CommitMerge. Other commands have no context.
-const COMMIT_CONTEXT: &[u8] = b"merge";
+const COMMIT_MERGE_ENTRY_CONTEXT: &[u8] = b"merge";
 
 /// A region's applied merge state, stored on disk beside its metadata and included in its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -210,7 +210,7 @@ pub(crate) fn merged_region(target: &Region, source: &Region) -> Option<Region> 
 
 /// Decodes the entry if it is a CommitMerge.
 fn decode_commit_merge(entry: &Entry) -> Option<(wire::RegionChange, wire::CommitMerge)> {
-    if entry.context != COMMIT_CONTEXT {
+    if entry.context != COMMIT_MERGE_ENTRY_CONTEXT {
         return None;
     }
     let change = wire::Command::decode(entry.data.clone()).ok()?.change?;
@@ -279,7 +279,8 @@ impl Replica {
 
     fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
         let last = self.node.raft.raft_log.last_index();
-        let is_caught_up = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + LAG_ENTRIES >= last;
+        let is_caught_up =
+            |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + MAX_MERGE_LAG_ENTRIES >= last;
         match self.progress(now).iter().find(|p| !is_caught_up(p)) {
             Some(laggard) => {
                 Err(refused(format!("{} of {} is away or lags: a merge needs all peers", laggard.peer, self.id())))
@@ -365,7 +366,7 @@ impl Replica {
         // The target never fetches the source's log, so every peer must have PrepareMerge before the merge commits.
         let is_replicated_to_all = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
         let progress = &mut self.changes.merge_progress;
-        let abandon = progress.ticks >= MERGE_TIMEOUT_ELECTIONS * self.config.election_ticks;
+        let abandon = progress.ticks >= MERGE_ELECTION_TIMEOUTS * self.config.election_ticks;
         if (is_replicated_to_all || abandon) && progress.retry_ticks == 0 {
             progress.retry_ticks = 1;
             self.send_merge_request(&prepared, abandon, out);
@@ -410,7 +411,7 @@ impl Replica {
         };
 
         // The context lets `defer_commit_merge` find the entry without decoding all others.
-        let context = if request.abandon { Vec::new() } else { COMMIT_CONTEXT.to_vec() };
+        let context = if request.abandon { Vec::new() } else { COMMIT_MERGE_ENTRY_CONTEXT.to_vec() };
         if let Ok(position) = self.propose_change(kind, context) {
             let region = self.region.id.0;
             let source = request.source_id;
@@ -432,7 +433,7 @@ impl Replica {
         let raft = &self.node.raft;
         let truncatable = self.truncation.truncatable_index();
         let is_caught_up = |matched: u64| {
-            matched + LAG_ENTRIES >= raft.raft_log.last_index()
+            matched + MAX_MERGE_LAG_ENTRIES >= raft.raft_log.last_index()
                 && matched >= truncatable.0
                 && raft.raft_log.term(matched).is_ok_and(|term| term == raft.term)
         };

@@ -13,7 +13,7 @@ use tracing::debug;
 use crate::{log::Position, snapshot::SnapshotMeta};
 
 /// Terms and indexes from this value on are rejected, because arithmetic on them could overflow.
-const COUNTER_LIMIT: u64 = 1 << 62;
+const TERM_AND_INDEX_LIMIT: u64 = 1 << 62;
 
 /// The field number of `eraftpb.Message.entries`, the only repeated sub-message.
 const ENTRIES_FIELD: u64 = 7;
@@ -22,7 +22,7 @@ const SNAPSHOT_FIELD: u64 = 9;
 /// The protobuf field number of `eraftpb.ConfChangeV2.changes`.
 const CHANGES_FIELD: u64 = 2;
 /// The protobuf field numbers of `eraftpb.Snapshot.metadata` and, nested in it, `SnapshotMetadata.conf_state`.
-const SNAPSHOT_PATH: [u64; 2] = [2, 1];
+const SNAPSHOT_CONF_STATE_FIELD_PATH: [u64; 2] = [2, 1];
 
 // Protobuf's wire types, without the two for groups.
 const WIRE_VARINT: u64 = 0;
@@ -39,7 +39,7 @@ pub(crate) struct DropReason(pub(crate) &'static str);
 pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
     reject_protobuf_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD => Some(&[]),
-        SNAPSHOT_FIELD => Some(&SNAPSHOT_PATH),
+        SNAPSHOT_FIELD => Some(&SNAPSHOT_CONF_STATE_FIELD_PATH),
         _ => None,
     })?;
 
@@ -138,7 +138,7 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
 /// Checks the invariants of a message that do not depend on the local log.
 fn check_invariants(message: &Message) -> Result<(), DropReason> {
     let counters = [message.term, message.log_term, message.index, message.commit, message.commit_term];
-    if counters.iter().chain([&message.reject_hint]).any(|&c| c >= COUNTER_LIMIT) {
+    if counters.iter().chain([&message.reject_hint]).any(|&c| c >= TERM_AND_INDEX_LIMIT) {
         return Err(DropReason("a term or index is out of range"));
     }
 
@@ -157,7 +157,9 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
         }
         MessageType::MsgSnapshot => {
             let position = message.get_snapshot().get_metadata();
-            if [position.index, position.term].iter().any(|&c| c >= COUNTER_LIMIT) || position.term > message.term {
+            if [position.index, position.term].iter().any(|&c| c >= TERM_AND_INDEX_LIMIT)
+                || position.term > message.term
+            {
                 return Err(DropReason("a term or index of its snapshot is out of range"));
             }
         }
@@ -188,7 +190,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
 
 /// The reason to drop a heartbeat whose commit index is beyond the local log. A leader sends only a commit index that
 /// the receiver has acknowledged.
-pub(crate) const LOST_LOG: DropReason =
+pub(crate) const LOST_LOG_REASON: DropReason =
     DropReason("the leader says that more is committed than this replica ever acknowledged: its log was lost");
 
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
@@ -198,7 +200,7 @@ pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u6
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
             Err(DropReason("it continues a log that contradicts what is committed"))
         }
-        MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG),
+        MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG_REASON),
         MessageType::MsgAppendResponse if !message.reject && message.index > last => {
             Err(DropReason("it acknowledges entries that were never sent"))
         }

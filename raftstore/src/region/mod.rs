@@ -55,7 +55,7 @@ use crate::{
     keys::INITIAL,
     log::Position,
     region::{
-        change::Changes,
+        change::AdminChanges,
         election::{Election, ElectionState},
         hibernate::Hibernation,
         lease::Lease,
@@ -72,17 +72,17 @@ pub(crate) use catch_up::check_newer as check_snapshot_is_newer;
 pub use view::{ReplicaView, Role};
 
 /// The maximum bytes of entries in one append message, which is also what a lost message costs to resend.
-const APPEND_BYTES_AT_MOST: u64 = 256 << 10;
-/// The maximum append messages in flight to one peer. With `APPEND_BYTES_AT_MOST`, that is 32 MiB.
-const APPENDS_IN_FLIGHT: usize = 128;
+const MAX_APPEND_BYTES: u64 = 256 << 10;
+/// The maximum append messages in flight to one peer. With `MAX_APPEND_BYTES`, that is 32 MiB.
+const MAX_APPENDS_IN_FLIGHT: usize = 128;
 /// Bytes of committed entries handed to the applier at once, so that one region does not hold up the others.
-const APPLY_BYTES_AT_ONCE: u64 = 4 << 20;
+const MAX_APPLY_BATCH_BYTES: u64 = 4 << 20;
 /// The backoff suggested to a caller when the region's queue of proposals or reads is full, in ms. It is about the time
 /// of one log sync and apply.
 const BUSY_BACKOFF_MS: u64 = 20;
 /// How long a leader keeps a built snapshot after its last use, in election timeouts. Another lagging peer may ask for
 /// it in that time.
-const SNAPSHOT_LINGERS_ELECTIONS: u32 = 3;
+const SNAPSHOT_RETENTION_ELECTION_TIMEOUTS: u32 = 3;
 
 /// One region's replica on one store: its raft-rs node, and the state around it.
 pub(crate) struct Replica {
@@ -94,7 +94,7 @@ pub(crate) struct Replica {
     lease: Lease,
     proposals: Proposals,
     reads: ReadIndexQueue,
-    changes: Changes,
+    changes: AdminChanges,
     unknown_peers: UnknownPeers,
     truncation: Truncation,
     snapshots: ReplicaSnapshots,
@@ -107,11 +107,11 @@ pub(crate) struct Replica {
 #[derive(Default)]
 struct PendingWrites {
     /// The number of the last raft-rs `Ready` whose messages are held back until a log write completes.
-    held_ready: u64,
+    held_ready_number: u64,
     /// The number of the last raft-rs `Ready` known to be written to the log.
-    persisted_ready: u64,
+    persisted_ready_number: u64,
     /// The number of the last raft-rs `Ready` that changed the term or vote.
-    vote_ready: u64,
+    vote_ready_number: u64,
     /// The index of the last committed entry that was taken from raft-rs to be applied.
     applying_index: LogIndex,
 }
@@ -131,15 +131,15 @@ impl Replica {
             election_tick,
             heartbeat_tick: config.heartbeat_ticks as usize,
             applied: applied.index.0,
-            max_size_per_msg: APPEND_BYTES_AT_MOST,
-            max_inflight_msgs: APPENDS_IN_FLIGHT,
+            max_size_per_msg: MAX_APPEND_BYTES,
+            max_inflight_msgs: MAX_APPENDS_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
             // Send no separate message for a commit: followers learn of it with the next append or heartbeat. That is
             // soon enough, because followers serve no linearizable reads.
             skip_bcast_commit: true,
-            max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
+            max_committed_size_per_ready: MAX_APPLY_BATCH_BYTES,
             ..Config::default()
         };
 
@@ -166,10 +166,10 @@ impl Replica {
             lease: Lease::new(config.lease()),
             proposals: Proposals::default(),
             reads: ReadIndexQueue::default(),
-            changes: Changes::default(),
+            changes: AdminChanges::default(),
             unknown_peers: UnknownPeers::default(),
             truncation,
-            snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
+            snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_RETENTION_ELECTION_TIMEOUTS),
             applied,
             hibernation: Hibernation::default(),
             pending_writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
@@ -305,7 +305,7 @@ impl Replica {
     /// Handles an incoming Raft message, dropping it if it is invalid.
     pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
         if let Err(reason) = self.try_receive(now, envelope, out) {
-            if reason == message::LOST_LOG {
+            if reason == message::LOST_LOG_REASON {
                 out.lost_log = Some(self.region.id);
             }
             info!(
@@ -523,7 +523,7 @@ impl Replica {
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
-        self.pending_writes.persisted_ready = self.pending_writes.persisted_ready.max(number);
+        self.pending_writes.persisted_ready_number = self.pending_writes.persisted_ready_number.max(number);
         self.node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
@@ -696,7 +696,7 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        if self.pending_writes.vote_ready > self.pending_writes.persisted_ready {
+        if self.pending_writes.vote_ready_number > self.pending_writes.persisted_ready_number {
             promises.splice(..0, messages);
         } else {
             out.messages.extend(self.wrap_messages(messages, now));
@@ -721,10 +721,11 @@ impl Replica {
 
         // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
         // entries of that write.
-        let waits_for_log = ready.must_sync() || self.pending_writes.held_ready > self.pending_writes.persisted_ready;
+        let waits_for_log =
+            ready.must_sync() || self.pending_writes.held_ready_number > self.pending_writes.persisted_ready_number;
         self.node.advance_append_async(ready);
         if waits_for_log {
-            self.pending_writes.held_ready = number;
+            self.pending_writes.held_ready_number = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
             out.messages.extend(promises);
@@ -752,7 +753,7 @@ impl Replica {
         if let Some(hard_state) = ready.hs() {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
-                self.pending_writes.vote_ready = ready.number();
+                self.pending_writes.vote_ready_number = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
         }

@@ -34,7 +34,7 @@ struct QueuedProposal {
 }
 
 /// The proposals of one entry of the log.
-struct InFlight {
+struct InFlightEntry {
     position: Position,
     tickets: Vec<RequestId>,
     bytes: usize,
@@ -45,11 +45,11 @@ struct InFlight {
 pub(super) struct Proposals {
     waiting: VecDeque<QueuedProposal>,
     /// The entries proposed during the current leadership, in index order.
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightEntry>,
     /// The entries that this replica proposed before it lost the leadership, each with the ticks until its outcome is
     /// reported as unknown. A later leader may still commit such an entry, even if it is gone from this log. Its
     /// outcome is known only when an entry is applied at its index.
-    in_doubt: Vec<(u32, InFlight)>,
+    in_doubt_entries: Vec<(u32, InFlightEntry)>,
     bytes: usize,
     count: usize,
 }
@@ -128,7 +128,7 @@ impl Proposals {
             self.in_flight.back().is_none_or(|last| last.position.index < position.index),
             "entries are proposed in index order"
         );
-        self.in_flight.push_back(InFlight { position, tickets: batch.tickets, bytes: batch.bytes });
+        self.in_flight.push_back(InFlightEntry { position, tickets: batch.tickets, bytes: batch.bytes });
     }
 
     /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
@@ -149,14 +149,14 @@ impl Proposals {
             answer(replies, waiting.ticket, Err(error.clone().into()));
         }
 
-        self.in_doubt.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
+        self.in_doubt_entries.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
     }
 
     /// Fails all pending proposals, because the replica is being removed. Those not yet in the log fail with `error`.
     /// Those in the log may still commit, so they fail with an unknown outcome.
     pub(super) fn fail_on_removal(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
         self.on_leadership_lost(error, 0, replies);
-        for (_, entry) in std::mem::take(&mut self.in_doubt) {
+        for (_, entry) in std::mem::take(&mut self.in_doubt_entries) {
             self.answer_proposal(entry, |_| Err(ProposeError::Unknown(unknown_reason.into())), replies);
         }
     }
@@ -164,7 +164,7 @@ impl Proposals {
     /// Fails all unanswered proposals with `error`. The caller knows that none of them was or will be applied.
     pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
         self.on_leadership_lost(error, 0, replies);
-        for (_, entry) in std::mem::take(&mut self.in_doubt) {
+        for (_, entry) in std::mem::take(&mut self.in_doubt_entries) {
             self.answer_proposal(entry, |_| Err(error.clone().into()), replies);
         }
     }
@@ -172,11 +172,11 @@ impl Proposals {
     /// Advances the timeouts of the entries that this replica proposed before it lost the leadership. When one expires,
     /// its proposers are told that the outcome is unknown.
     pub(super) fn tick(&mut self, replies: &mut Replies) {
-        for (ticks, _) in &mut self.in_doubt {
+        for (ticks, _) in &mut self.in_doubt_entries {
             *ticks = ticks.saturating_sub(1);
         }
 
-        for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
+        for (_, entry) in self.in_doubt_entries.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
             let Position { index, term } = entry.position;
             let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
             self.answer_proposal(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
@@ -187,8 +187,11 @@ impl Proposals {
     /// leader's entry took that index, they fail.
     pub(super) fn on_applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
         let index = outcome.position.index;
-        let mut decided_entries: Vec<InFlight> =
-            self.in_doubt.extract_if(.., |(_, entry)| entry.position.index == index).map(|(_, entry)| entry).collect();
+        let mut decided_entries: Vec<InFlightEntry> = self
+            .in_doubt_entries
+            .extract_if(.., |(_, entry)| entry.position.index == index)
+            .map(|(_, entry)| entry)
+            .collect();
         if self.in_flight.front().is_some_and(|entry| entry.position.index == index) {
             decided_entries.extend(self.in_flight.pop_front());
         }
@@ -211,7 +214,7 @@ impl Proposals {
 
     fn answer_proposal(
         &mut self,
-        entry: InFlight,
+        entry: InFlightEntry,
         result: impl Fn(usize) -> Result<(), ProposeError>,
         replies: &mut Replies,
     ) {

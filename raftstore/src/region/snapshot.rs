@@ -19,7 +19,7 @@ use crate::{
     effect::{SendTask, SnapshotId, SnapshotTask},
     keys::Tombstone,
     log::Position,
-    snapshot::{InstallTask, KEPT_AT_MOST, SnapshotMeta},
+    snapshot::{InstallTask, MAX_OUTGOING_SNAPSHOTS, SnapshotMeta},
 };
 
 /// Collects the snapshot tasks that replicas issue during one batch of events. `free_slots` is how many more outgoing
@@ -35,7 +35,12 @@ pub(crate) struct SnapshotTaskBatch {
 
 impl Default for SnapshotTaskBatch {
     fn default() -> Self {
-        SnapshotTaskBatch { free_slots: KEPT_AT_MOST, full_stores: Arc::default(), last_number: 0, tasks: Vec::new() }
+        SnapshotTaskBatch {
+            free_slots: MAX_OUTGOING_SNAPSHOTS,
+            full_stores: Arc::default(),
+            last_number: 0,
+            tasks: Vec::new(),
+        }
     }
 }
 
@@ -67,11 +72,11 @@ struct RetainedSnapshot {
     /// The index from which the log must be kept for the snapshot's receivers.
     keep_log_from: LogIndex,
     /// Whether the snapshot is built and offered to raft-rs.
-    offered: bool,
+    is_offered_to_raft: bool,
     /// Whether the region's key range has changed since the snapshot was taken. A receiver might then be unable to
     /// install the snapshot.
-    outdated: bool,
-    sending: BTreeSet<PeerId>,
+    is_outdated: bool,
+    receiving_peers: BTreeSet<PeerId>,
     ticks_left: u32,
 }
 
@@ -116,7 +121,7 @@ impl ReplicaSnapshots {
     /// longer send.
     pub(super) fn request_build(&mut self, applied: LogIndex, batch: &mut SnapshotTaskBatch) -> bool {
         let replaces_older = match &self.retained {
-            Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
+            Some(retained) if !retained.is_offered_to_raft || !retained.receiving_peers.is_empty() => return false,
             Some(retained) => {
                 batch.discard(retained.id);
                 true
@@ -127,9 +132,9 @@ impl ReplicaSnapshots {
         let new_retained = |id| RetainedSnapshot {
             id,
             keep_log_from: applied,
-            offered: false,
-            outdated: false,
-            sending: BTreeSet::new(),
+            is_offered_to_raft: false,
+            is_outdated: false,
+            receiving_peers: BTreeSet::new(),
             ticks_left: self.linger_ticks,
         };
         self.retained = batch.request_build(self.region).map(new_retained);
@@ -139,7 +144,7 @@ impl ReplicaSnapshots {
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn mark_outdated(&mut self) {
         if let Some(retained) = &mut self.retained {
-            retained.outdated = true;
+            retained.is_outdated = true;
         }
     }
 
@@ -152,9 +157,9 @@ impl ReplicaSnapshots {
         batch: &mut SnapshotTaskBatch,
     ) -> bool {
         match (&mut self.retained, snapshot_index) {
-            (Some(retained), Some(index)) if retained.id == id && !retained.outdated => {
+            (Some(retained), Some(index)) if retained.id == id && !retained.is_outdated => {
                 retained.keep_log_from = index;
-                retained.offered = true;
+                retained.is_offered_to_raft = true;
                 retained.ticks_left = self.linger_ticks;
                 true
             }
@@ -175,10 +180,12 @@ impl ReplicaSnapshots {
         message: wire::RaftMessage,
         batch: &mut SnapshotTaskBatch,
     ) -> bool {
-        let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
+        let Some(retained) =
+            self.retained.as_mut().filter(|retained| retained.is_offered_to_raft && !retained.is_outdated)
+        else {
             return false;
         };
-        retained.sending.insert(peer);
+        retained.receiving_peers.insert(peer);
         batch.tasks.push(SnapshotTask::Send(Box::new(SendTask { id: retained.id, to, peer, message })));
         true
     }
@@ -186,7 +193,7 @@ impl ReplicaSnapshots {
     /// Records the end of a transfer, and restarts the snapshot's expiry timer.
     pub(super) fn on_transfer_finished(&mut self, id: SnapshotId, peer: PeerId) {
         if let Some(retained) = self.retained.as_mut().filter(|retained| retained.id == id) {
-            retained.sending.remove(&peer);
+            retained.receiving_peers.remove(&peer);
             retained.ticks_left = self.linger_ticks;
         }
     }
@@ -194,13 +201,16 @@ impl ReplicaSnapshots {
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
     pub(super) fn tick(&mut self, batch: &mut SnapshotTaskBatch) -> bool {
-        let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
+        let Some(retained) = self
+            .retained
+            .as_mut()
+            .filter(|retained| retained.is_offered_to_raft && retained.receiving_peers.is_empty())
         else {
             return false;
         };
 
         retained.ticks_left = retained.ticks_left.saturating_sub(1);
-        let has_expired = retained.outdated || retained.ticks_left == 0;
+        let has_expired = retained.is_outdated || retained.ticks_left == 0;
         if has_expired {
             batch.discard(retained.id);
             self.retained = None;
@@ -357,7 +367,7 @@ mod tests {
         let mut batch = SnapshotTaskBatch::default();
         assert!(!snapshots.request_build(LogIndex(20), &mut batch));
         assert!(!snapshots.request_build(LogIndex(21), &mut batch), "it is being made");
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS - 1, Some(LogIndex(20))));
         let id = SnapshotId { region: REGION, number: 1 };
         assert_eq!(batch.tasks, [SnapshotTask::Make(id)]);
 
@@ -372,7 +382,7 @@ mod tests {
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
         assert!(!snapshots.tick(&mut batch) && !snapshots.tick(&mut batch));
         assert!(snapshots.tick(&mut batch));
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
         assert_eq!(batch.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
 
@@ -401,7 +411,7 @@ mod tests {
             !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut batch),
             "the borders moved while it was made"
         );
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
     }
 
     #[test]
@@ -416,7 +426,7 @@ mod tests {
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
         assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch), "a late answer");
         assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut batch), "it failed");
-        assert_eq!(batch.free_slots, KEPT_AT_MOST);
+        assert_eq!(batch.free_slots, MAX_OUTGOING_SNAPSHOTS);
 
         batch.free_slots = 0;
         snapshots.request_build(LogIndex(90), &mut batch);

@@ -18,7 +18,7 @@ use proto::{Epoch, KeyRange, Peer, PeerId, Region, RegionId, wire};
 use crate::api::NewRegion;
 
 /// The maximum number of new regions per split, because their first records go into one engine batch.
-const NEW_REGIONS_AT_MOST: usize = 1024;
+const MAX_NEW_REGIONS: usize = 1024;
 
 /// Returns all regions after the split, in key order, or why the split is invalid.
 pub(crate) fn plan(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Region>, String> {
@@ -41,8 +41,8 @@ pub(crate) fn plan(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Reg
 
 /// Checks that the new regions begin inside `region` in key order, and have unused ids for themselves and their peers.
 fn check_new_regions(region: &Region, new_regions: &[NewRegion]) -> Result<(), String> {
-    if new_regions.is_empty() || new_regions.len() > NEW_REGIONS_AT_MOST {
-        return Err(format!("a split makes 1 to {NEW_REGIONS_AT_MOST} new regions, not {}", new_regions.len()));
+    if new_regions.is_empty() || new_regions.len() > MAX_NEW_REGIONS {
+        return Err(format!("a split makes 1 to {MAX_NEW_REGIONS} new regions, not {}", new_regions.len()));
     }
 
     let mut peer_ids: BTreeSet<PeerId> = region.peers.iter().map(|peer| peer.id).collect();

@@ -31,9 +31,9 @@ use super::{
 
 /// The maximum number of peers that a replica remembers although they are not in its copy of the membership yet. Such a
 /// peer has sent it Raft messages, and may need a response.
-const UNKNOWN_PEERS_AT_MOST: usize = 16;
+const MAX_UNKNOWN_PEERS: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
-const ASKS_AFTER_TIMEOUTS: u32 = 5;
+const STALE_CHECK_ELECTION_TIMEOUTS: u32 = 5;
 
 /// The peers that have sent this replica messages but are not in its copy of the membership yet, newest last. Also
 /// counts the ticks for which the replica has had no leader.
@@ -51,7 +51,7 @@ impl UnknownPeers {
     fn remember(&mut self, peer: Peer) {
         self.peers.retain(|p| p.id != peer.id);
         self.peers.push_back(peer);
-        if self.peers.len() > UNKNOWN_PEERS_AT_MOST {
+        if self.peers.len() > MAX_UNKNOWN_PEERS {
             self.peers.pop_front();
         }
     }
@@ -148,7 +148,7 @@ impl Replica {
         }
 
         self.unknown_peers.leaderless_ticks += 1;
-        if self.unknown_peers.leaderless_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
+        if self.unknown_peers.leaderless_ticks < STALE_CHECK_ELECTION_TIMEOUTS * self.config.election_ticks {
             return;
         }
 

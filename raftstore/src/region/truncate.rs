@@ -21,7 +21,7 @@ use raft::eraftpb::Entry;
 use crate::{config::LogBounds, log::Position};
 
 /// While a live peer is catching up, the Raft log may grow to this many times its normal size limits.
-pub(super) const CATCHING_UP_TIMES: u64 = 4;
+pub(super) const CATCH_UP_LIMIT_FACTOR: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
 /// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
 const SIZE_SAMPLES: u64 = 64;
@@ -41,7 +41,7 @@ pub(super) struct Truncation {
     bounds: LogBounds,
     truncated: LogIndex,
     /// Entries up to this index will not be sent to any peer again.
-    truncatable: LogIndex,
+    truncatable_index: LogIndex,
     /// The applied index at the state engine's last sync.
     synced_index: LogIndex,
     size: LogSize,
@@ -55,19 +55,19 @@ impl Truncation {
         Truncation {
             bounds,
             truncated: truncated.index,
-            truncatable: truncated.index,
+            truncatable_index: truncated.index,
             synced_index: applied,
             size: LogSize { samples, ..LogSize::default() },
         }
     }
 
     pub(super) fn set_truncatable_index(&mut self, index: LogIndex) {
-        self.truncatable = self.truncatable.max(index);
+        self.truncatable_index = self.truncatable_index.max(index);
     }
 
     /// Returns the highest index up to which a leader has allowed truncation, as far as this replica knows.
     pub(super) fn truncatable_index(&self) -> LogIndex {
-        self.truncatable
+        self.truncatable_index
     }
 
     /// Returns whether a power loss could lose some of the entries up to `applied` from the state engine.
@@ -110,7 +110,7 @@ impl Truncation {
     /// Only a planted bug passes `planted_end`, which overrides the index.
     pub(super) fn due_index(&self, last: LogIndex, planted_end: Option<LogIndex>) -> Option<LogIndex> {
         // A crash loses what the state engine has not synced, and only the log can then restore it.
-        let safe_end = self.truncatable.min(self.synced_index).min(last);
+        let safe_end = self.truncatable_index.min(self.synced_index).min(last);
         let end = planted_end.unwrap_or(safe_end);
 
         let entries_at_least = if planted_end.is_some() { 1 } else { self.bounds.cut_entries };

@@ -17,9 +17,9 @@ use crate::{
 };
 
 /// The format version of the snapshot metadata that this build writes and reads.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The maximum number of files in one snapshot, which is hundreds of times what a normal region needs.
-const PARTS_AT_MOST: usize = 4096;
+const MAX_PARTS: usize = 4096;
 
 /// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> w
     let part = |p: &Part| wire::SnapshotPart { cf: p.cf.into(), bytes: p.bytes, checksum: p.checksum };
     let merges = (!merges.is_empty()).then(|| merges.to_wire());
     wire::SnapshotContent {
-        format: FORMAT,
+        format: FORMAT_VERSION,
         region: Some(region.into()),
         parts: parts.iter().map(part).collect(),
         merges,
@@ -47,11 +47,11 @@ pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> w
 }
 
 pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, MergeState, Vec<Part>), String> {
-    if content.format != FORMAT {
-        return Err(format!("it has format {}, this version knows {FORMAT}", content.format));
+    if content.format != FORMAT_VERSION {
+        return Err(format!("it has format {}, this version knows {FORMAT_VERSION}", content.format));
     }
-    if content.parts.len() > PARTS_AT_MOST {
-        return Err(format!("{} parts are more than {PARTS_AT_MOST}", content.parts.len()));
+    if content.parts.len() > MAX_PARTS {
+        return Err(format!("{} parts are more than {MAX_PARTS}", content.parts.len()));
     }
 
     let region = content.region.ok_or("it names no region")?;

@@ -13,7 +13,7 @@ use crate::{
 
 /// The maximum number of snapshots that a store receives at once, since they compete with all writes for the disk.
 /// Further ones are refused, and their senders retry.
-pub(crate) const RECEIVING_AT_MOST: usize = 4;
+pub(crate) const MAX_INCOMING_SNAPSHOTS: usize = 4;
 
 /// Receives one snapshot's blocks. If dropped before [`SnapshotReceiver::finish`], it deletes the partial files.
 pub struct SnapshotReceiver {
@@ -25,11 +25,11 @@ pub struct SnapshotReceiver {
     part: usize,
     offset: u64,
     hasher: crc32fast::Hasher,
-    completed: bool,
+    is_complete: bool,
 }
 
 impl SnapshotReceiver {
-    /// Creates the snapshot's folder. The caller enforces [`RECEIVING_AT_MOST`].
+    /// Creates the snapshot's folder. The caller enforces [`MAX_INCOMING_SNAPSHOTS`].
     pub(crate) fn begin(
         shared: Arc<Shared>,
         message: wire::RaftMessage,
@@ -40,7 +40,17 @@ impl SnapshotReceiver {
         engine.files().create(&folder).map_err(|e| e.to_string())?;
         let hasher = crc32fast::Hasher::new();
         shared.metrics.received.begin();
-        Ok(SnapshotReceiver { shared, engine, message, content, folder, part: 0, offset: 0, hasher, completed: false })
+        Ok(SnapshotReceiver {
+            shared,
+            engine,
+            message,
+            content,
+            folder,
+            part: 0,
+            offset: 0,
+            hasher,
+            is_complete: false,
+        })
     }
 
     /// Checks the next block and writes it to disk. An error ends the transfer.
@@ -80,16 +90,16 @@ impl SnapshotReceiver {
         self.engine.files().sync(&self.folder).map_err(|e| e.to_string())?;
         let arrived = ArrivedSnapshot { message: self.message.clone(), folder: self.folder.clone() };
         self.shared.inbox.push(Event::SnapshotArrived(Box::new(arrived))).map_err(|_| "the store stops")?;
-        self.completed = true;
+        self.is_complete = true;
         Ok(())
     }
 }
 
 impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
-        self.shared.receiving.fetch_sub(1, std::sync::atomic::Ordering::AcqRel);
-        self.shared.metrics.received.end(self.completed.then_some(self.content.bytes()));
-        if !self.completed
+        self.shared.incoming_snapshot_count.fetch_sub(1, std::sync::atomic::Ordering::AcqRel);
+        self.shared.metrics.received.end(self.is_complete.then_some(self.content.bytes()));
+        if !self.is_complete
             && let Err(error) = self.engine.files().remove(&self.folder)
         {
             tracing::warn!(folder = self.folder, %error, "a broken transfer leaves files until the next start");

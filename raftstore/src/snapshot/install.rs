@@ -92,7 +92,7 @@ fn encode_marker(task: &InstallTask) -> Bytes {
     };
 
     let mut value = BytesMut::with_capacity(1 + marker.encoded_len());
-    value.put_u8(keys::VERSION);
+    value.put_u8(keys::FORMAT_VERSION);
     marker.encode(&mut value).expect("a buffer grows");
     value.freeze()
 }
@@ -119,8 +119,8 @@ fn decode_merged_away(source: wire::MergedAway) -> MergedSource {
 
 fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     let corrupt = |reason: String| EngineError::Corrupt(format!("snapshot marker: {reason}"));
-    let Some((&keys::VERSION, body)) = value.split_first() else {
-        return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::VERSION)));
+    let Some((&keys::FORMAT_VERSION, body)) = value.split_first() else {
+        return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::FORMAT_VERSION)));
     };
 
     let marker = wire::SnapshotMarker::decode(body).map_err(|e| corrupt(e.to_string()))?;

@@ -12,7 +12,8 @@
 //! - While a snapshot is being installed, its replica sends nothing and nothing else writes its log or state. Earlier
 //!   log writes and apply tasks must finish first ([`crate::region`], [`crate::store`]).
 //! - After a crash, the replica either keeps its old state or finishes the installation at startup (see `install`).
-//! - A store limits its outgoing snapshots (`KEPT_AT_MOST`), its incoming transfers, and each transfer's bandwidth.
+//! - A store limits its outgoing snapshots (`MAX_OUTGOING_SNAPSHOTS`), its incoming transfers, and each transfer's
+//!   bandwidth.
 //!
 //! [`SnapshotDriver`] does this work both in production and in the simulator. `region::snapshot` decides when a
 //! snapshot is needed, and [`crate::Transport`] does the networking.
@@ -27,11 +28,11 @@ mod tests;
 
 pub use content::SnapshotMeta;
 pub use driver::SnapshotDriver;
-pub(crate) use incoming::RECEIVING_AT_MOST;
+pub(crate) use incoming::MAX_INCOMING_SNAPSHOTS;
 pub use incoming::SnapshotReceiver;
 pub use install::{InstallError, InstallTask, MergedSource, SnapshotInstaller};
 pub use outgoing::{Outcome, OutgoingSnapshot};
 
 /// The maximum number of outgoing snapshots that a store builds or keeps at once, since each costs disk space and
 /// bandwidth. A region that needs another one retries at its leader's next heartbeat.
-pub(crate) const KEPT_AT_MOST: usize = 4;
+pub(crate) const MAX_OUTGOING_SNAPSHOTS: usize = 4;

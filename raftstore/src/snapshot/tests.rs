@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proto::{Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire};
 use raft::eraftpb::{Entry, HardState};
 
-use super::{InstallTask, MergedSource, RECEIVING_AT_MOST, SnapshotInstaller, SnapshotMeta, install::recover};
+use super::{InstallTask, MAX_INCOMING_SNAPSHOTS, MergedSource, SnapshotInstaller, SnapshotMeta, install::recover};
 use crate::{
     Event, Instant, MonotonicClock, StoreConfig, StoreCore, StoreHandle,
     engine::{
@@ -293,7 +293,7 @@ fn what_is_not_wanted_is_refused_before_it_is_sent() {
     let mut elsewhere = region("b", "m", 1);
     elsewhere.peers[0].store = StoreId(9);
     assert!(refused(elsewhere, 20).contains("no peer"));
-    let under_way: Vec<_> = (0..RECEIVING_AT_MOST).map(|_| begin(region("b", "m", 1), 20).unwrap()).collect();
+    let under_way: Vec<_> = (0..MAX_INCOMING_SNAPSHOTS).map(|_| begin(region("b", "m", 1), 20).unwrap()).collect();
     assert!(refused(region("b", "m", 1), 20).contains("already"));
     drop(under_way);
     assert!(begin(region("b", "m", 1), 20).is_ok());

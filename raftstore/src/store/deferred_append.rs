@@ -19,7 +19,7 @@ use proto::{StoreId, wire::RaftMessage};
 use crate::clock::Instant;
 
 /// The appends that are delayed for one store are sent at once when they exceed this many bytes.
-const HELD_BYTES_AT_MOST: usize = 64 << 10;
+const MAX_DEFERRED_BYTES: usize = 64 << 10;
 
 /// The unsent messages for one store.
 #[derive(Default)]
@@ -27,7 +27,7 @@ struct StoreQueue {
     messages: Vec<RaftMessage>,
     bytes: usize,
     /// The time until which appends are delayed for a follower that the quorum does not need.
-    pause_ends: Option<Instant>,
+    deferred_until: Option<Instant>,
 }
 
 /// The delayed appends for each other store, and the stores' order by how recently a quorum needed them.
@@ -59,14 +59,14 @@ impl DeferredAppends {
         let queue = self.queues.entry(store).or_default();
         queue.bytes += message.message.len();
         queue.messages.push(message);
-        if !may_wait || queue.bytes > HELD_BYTES_AT_MOST {
-            queue.pause_ends = None;
+        if !may_wait || queue.bytes > MAX_DEFERRED_BYTES {
+            queue.deferred_until = None;
         }
     }
 
     /// Makes the messages for `store` due at once, with those that are queued before the next `take_due`.
     pub(super) fn end_pause(&mut self, store: StoreId) {
-        self.queues.entry(store).or_default().pause_ends = None;
+        self.queues.entry(store).or_default().deferred_until = None;
     }
 
     /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new
@@ -74,10 +74,10 @@ impl DeferredAppends {
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
         let mut due_messages = BTreeMap::new();
         for (store, queue) in &mut self.queues {
-            if !queue.messages.is_empty() && queue.pause_ends.is_none_or(|end| end <= now) {
+            if !queue.messages.is_empty() && queue.deferred_until.is_none_or(|end| end <= now) {
                 due_messages.insert(*store, std::mem::take(&mut queue.messages));
                 queue.bytes = 0;
-                queue.pause_ends = Some(now + pause);
+                queue.deferred_until = Some(now + pause);
             }
         }
         due_messages
@@ -85,6 +85,6 @@ impl DeferredAppends {
 
     /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.queues.values().filter(|queue| !queue.messages.is_empty()).filter_map(|queue| queue.pause_ends).min()
+        self.queues.values().filter(|queue| !queue.messages.is_empty()).filter_map(|queue| queue.deferred_until).min()
     }
 }

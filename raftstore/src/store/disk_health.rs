@@ -34,7 +34,7 @@ const HYSTERESIS_DIVISOR: u64 = 8;
 const BACKOFF_MS: u64 = 20;
 /// The maximum number of leader transfers that a store with a full or hanging disk starts per tick. It may lead
 /// thousands of regions, and each transfer causes an election on another store.
-const TRANSFERS_PER_TICK_AT_MOST: usize = 100;
+const MAX_LEADER_TRANSFERS_PER_TICK: usize = 100;
 
 /// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
 fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
@@ -161,11 +161,11 @@ impl StoreCore {
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
         let mut transfers = 0;
         for (region, replica) in &mut self.replicas {
-            if transfers == TRANSFERS_PER_TICK_AT_MOST {
+            if transfers == MAX_LEADER_TRANSFERS_PER_TICK {
                 break;
             }
             if replica.is_leader() && replica.resign_leadership(now, is_fit) {
-                self.dirty.insert(*region);
+                self.dirty_regions.insert(*region);
                 transfers += 1;
             }
         }

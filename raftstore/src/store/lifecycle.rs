@@ -44,7 +44,7 @@ use crate::{
 
 /// The maximum number of buffered vote requests for regions whose split is not applied on this store yet. Further
 /// requests are dropped, and their candidates send them again.
-const PENDING_VOTES_AT_MOST: usize = 1024;
+const MAX_PENDING_VOTES: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
@@ -52,13 +52,13 @@ pub(super) struct AbsentReplicas {
     /// The tombstones of destroyed replicas. Each takes a few dozen bytes and is kept forever.
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
     /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
-    pub(super) destroying: BTreeMap<RegionId, Arc<Region>>,
+    pub(super) regions_being_destroyed: BTreeMap<RegionId, Arc<Region>>,
     /// The regions that were merged into a neighbour since the last state engine sync began. Their Raft logs must be
     /// kept until the merge is durable.
-    pub(super) merged_unsynced: Vec<RegionId>,
+    pub(super) unsynced_merge_sources: Vec<RegionId>,
     /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
     /// durable.
-    pub(super) merged_syncing: Vec<RegionId>,
+    pub(super) syncing_merge_sources: Vec<RegionId>,
     /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
     votes: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
@@ -81,7 +81,7 @@ impl AbsentReplicas {
     /// Buffers a vote request for a region that does not exist here yet, replacing the sender's earlier one. It expires
     /// after `ticks`, by which time the candidate asks again.
     fn buffer_vote(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
-        if self.pending_votes.len() < PENDING_VOTES_AT_MOST || self.pending_votes.contains_key(&(region, from)) {
+        if self.pending_votes.len() < MAX_PENDING_VOTES || self.pending_votes.contains_key(&(region, from)) {
             self.pending_votes.insert((region, from), (ticks, envelope));
         }
     }
@@ -117,7 +117,7 @@ impl StoreCore {
         let Some(replica) = self.replicas.get_mut(&region) else {
             return self.on_message_without_replica(now, region, to, envelope, out);
         };
-        self.dirty.insert(region);
+        self.dirty_regions.insert(region);
 
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
         let own_id = replica.peer().id;
@@ -165,7 +165,9 @@ impl StoreCore {
         let rules_out = |tombstone: &Tombstone| {
             tombstone.merged.is_some() || to.id == tombstone.peer || epoch.conf_ver < tombstone.epoch.conf_ver
         };
-        if self.absent.destroying.contains_key(&region) || self.absent.tombstones.get(&region).is_some_and(rules_out) {
+        if self.absent.regions_being_destroyed.contains_key(&region)
+            || self.absent.tombstones.get(&region).is_some_and(rules_out)
+        {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
 
@@ -202,7 +204,7 @@ impl StoreCore {
         let live_regions = regions.chain(installing).filter(|region| !ignored.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
         live_regions
-            .chain(self.absent.destroying.values().map(|region| &**region))
+            .chain(self.absent.regions_being_destroyed.values().map(|region| &**region))
             .find(overlaps)
             .map(|region| region.id)
     }
@@ -215,7 +217,7 @@ impl StoreCore {
         let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), no_members, cache_bytes);
         let replica = Replica::uninitialised(self.config.clone(), region, to, from, storage);
         self.replicas.insert(region, replica.expect("no membership at all is one for Raft"));
-        self.dirty.insert(region);
+        self.dirty_regions.insert(region);
     }
 
     /// Creates and removes replicas according to the splits and merges that an apply task has made.
@@ -245,7 +247,7 @@ impl StoreCore {
     fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, leads_parent: bool, out: &mut Outbox) {
         let id = region.id;
         // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
-        if self.absent.destroying.contains_key(&id) {
+        if self.absent.regions_being_destroyed.contains_key(&id) {
             return;
         }
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
@@ -275,7 +277,7 @@ impl StoreCore {
         }
 
         self.replicas.insert(id, replica);
-        self.dirty.insert(id);
+        self.dirty_regions.insert(id);
     }
 
     /// Stops the replicas that have been removed from this store (`out.pending_removals`), and schedules the deletion
@@ -302,7 +304,7 @@ impl StoreCore {
             // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
             // after the apply tasks that are already queued.
             self.writes.drop_messages_of(region);
-            self.absent.destroying.insert(region, replica.region().clone());
+            self.absent.regions_being_destroyed.insert(region, replica.region().clone());
             self.absent.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
             out.apply_tasks.push(ApplyTask { region: replica.region().clone(), work });
@@ -312,7 +314,7 @@ impl StoreCore {
 
     /// Deletes a destroyed replica's log, now that its tombstone is durable.
     pub(super) fn on_destroyed(&mut self, region: RegionId, out: &mut Outbox) {
-        self.absent.destroying.remove(&region);
+        self.absent.regions_being_destroyed.remove(&region);
         out.reset_log(region, RegionLog { removed: true, ..RegionLog::default() });
     }
 }

@@ -33,12 +33,12 @@ pub(super) struct StoreLiveness {
     /// The other stores whose free disk space is below their reserve.
     full_stores: Arc<BTreeSet<StoreId>>,
     /// The stores that have damaged files, this one included.
-    damaged: BTreeSet<StoreId>,
+    damaged_stores: BTreeSet<StoreId>,
     ticks: u32,
     /// When the last log sync completed.
     last_sync_at: Instant,
     /// The stores that share a region with this one; recomputed once per election timeout.
-    targets: BTreeSet<StoreId>,
+    heartbeat_targets: BTreeSet<StoreId>,
     /// Whether this store cannot reach PD although its peers can.
     pub(super) lacks_pd: bool,
 }
@@ -48,10 +48,10 @@ impl StoreLiveness {
         StoreLiveness {
             remote_stores: BTreeMap::new(),
             full_stores: Arc::default(),
-            damaged: BTreeSet::new(),
+            damaged_stores: BTreeSet::new(),
             ticks: 0,
             last_sync_at: now,
-            targets: BTreeSet::new(),
+            heartbeat_targets: BTreeSet::new(),
             lacks_pd: false,
         }
     }
@@ -98,15 +98,15 @@ impl StoreLiveness {
 
     /// Returns whether a store is known to have damaged files.
     pub(super) fn is_damaged(&self, store: StoreId) -> bool {
-        self.damaged.contains(&store)
+        self.damaged_stores.contains(&store)
     }
 
     /// Records whether a store has damaged files.
     pub(super) fn set_damaged(&mut self, store: StoreId, is_damaged: bool) {
         if is_damaged {
-            self.damaged.insert(store);
+            self.damaged_stores.insert(store);
         } else {
-            self.damaged.remove(&store);
+            self.damaged_stores.remove(&store);
         }
     }
 
@@ -167,10 +167,12 @@ impl StoreCore {
             return;
         }
 
-        if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.targets.is_empty() {
+        if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.heartbeat_targets.is_empty()
+        {
             let own_store = self.config.store;
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
-            self.liveness.targets = peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
+            self.liveness.heartbeat_targets =
+                peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
         }
 
         let beat = wire::StoreBeat {
@@ -181,7 +183,7 @@ impl StoreCore {
             damaged: self.liveness.is_damaged(self.config.store),
         };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
-        out.messages.extend(self.liveness.targets.iter().map(|store| (*store, message.clone())));
+        out.messages.extend(self.liveness.heartbeat_targets.iter().map(|store| (*store, message.clone())));
     }
 
     /// Records whether this store cannot reach PD although its peers can.
@@ -208,7 +210,7 @@ impl StoreCore {
         }
         for (region, replica) in &mut self.replicas {
             if replica.on_store_lost(now, store, |store| self.liveness.is_store_alive(store)) {
-                self.dirty.insert(*region);
+                self.dirty_regions.insert(*region);
             }
         }
     }

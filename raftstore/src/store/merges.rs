@@ -64,14 +64,14 @@ impl StoreCore {
         let Some(replica) = self.replicas.get_mut(&source) else {
             // A missing source replica means corruption. Release the entry, so that the applier reports the error. It
             // would not notice while the apply thread has yet to delete the source's data.
-            return !self.absent.destroying.contains_key(&source);
+            return !self.absent.regions_being_destroyed.contains_key(&source);
         };
         if replica.is_ready_merge_source(prepare_position, epoch) {
             return true;
         }
 
         if replica.commit_through(prepare_position) {
-            self.dirty.insert(source);
+            self.dirty_regions.insert(source);
         }
         false
     }
@@ -85,7 +85,7 @@ impl StoreCore {
         if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
-            self.absent.merged_unsynced.push(source);
+            self.absent.unsynced_merge_sources.push(source);
         }
     }
 
@@ -108,14 +108,14 @@ impl StoreCore {
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
         self.writes.drop_messages_of(source);
         self.absent.tombstones.insert(source, tombstone);
-        self.dirty.remove(&source);
+        self.dirty_regions.remove(&source);
         out.removed_regions.push((source, Some(target.id)));
         Some(ReplicaToDestroy { region: replica.region().clone(), tombstone })
     }
 
     /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
     pub(super) fn purge_merged_logs(&mut self, out: &mut Outbox) {
-        for source in std::mem::take(&mut self.absent.merged_syncing) {
+        for source in std::mem::take(&mut self.absent.syncing_merge_sources) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }

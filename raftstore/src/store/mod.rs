@@ -65,14 +65,14 @@ use writes::InFlightWrites;
 /// The Raft state machine of a store: it holds all of the store's replicas, and does no I/O itself.
 pub struct StoreCore {
     config: Arc<StoreConfig>,
-    _closer: CloseGuard,
+    _close_guard: CloseGuard,
     log: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
     /// The replicas that may have output to collect after the current batch of events.
-    dirty: BTreeSet<RegionId>,
+    dirty_regions: BTreeSet<RegionId>,
     /// The replicas that were not hibernating when last checked. A tick skips the hibernating ones, which may be
     /// thousands.
-    awake: BTreeSet<RegionId>,
+    awake_regions: BTreeSet<RegionId>,
     absent: AbsentReplicas,
     writes: InFlightWrites,
     last_tick: Instant,
@@ -107,9 +107,9 @@ impl StoreCore {
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
         let core = StoreCore {
             maintenance: MaintenanceState::new(config.sync_every, now),
-            dirty: replicas.keys().copied().collect(),
-            awake: BTreeSet::new(),
-            _closer: closer,
+            dirty_regions: replicas.keys().copied().collect(),
+            awake_regions: BTreeSet::new(),
+            _close_guard: closer,
             log,
             replicas,
             absent,
@@ -166,8 +166,8 @@ impl StoreCore {
         // One replica's output can give another one work, such as a merge's message or entry. So repeat until none is
         // dirty.
         self.release_deferred_merges(&mut out);
-        while !self.dirty.is_empty() {
-            for region in std::mem::take(&mut self.dirty) {
+        while !self.dirty_regions.is_empty() {
+            for region in std::mem::take(&mut self.dirty_regions) {
                 self.collect_output(now, region, &mut out);
             }
             self.deferred_merges.extend(out.deferred_merges.drain(..));
@@ -181,15 +181,16 @@ impl StoreCore {
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
-        // Only the replicas in `awake` tick. Add those that have just left hibernation, which are always in `dirty`.
-        self.awake.extend(&self.dirty);
-        for region in std::mem::take(&mut self.awake) {
+        // Only the replicas in `awake_regions` tick. Add those that have just left hibernation, which are always in
+        // `dirty_regions`.
+        self.awake_regions.extend(&self.dirty_regions);
+        for region in std::mem::take(&mut self.awake_regions) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|replica| !replica.is_hibernating()) else {
                 continue;
             };
-            self.awake.insert(region);
+            self.awake_regions.insert(region);
             if replica.tick(now, may_lead, out) {
-                self.dirty.insert(region);
+                self.dirty_regions.insert(region);
             }
         }
 
@@ -203,7 +204,7 @@ impl StoreCore {
         replica.collect_output(now, out);
 
         if !replica.is_hibernating() {
-            self.awake.insert(region);
+            self.awake_regions.insert(region);
         }
         // An uninitialised replica has only a placeholder for its region, which readers and PD must not see.
         if replica.is_initialised() {
@@ -332,7 +333,7 @@ impl StoreCore {
     /// Returns the region's replica, and marks it dirty so that its pending messages and writes are collected.
     fn touch_replica(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
-        self.dirty.insert(region);
+        self.dirty_regions.insert(region);
         Some(replica)
     }
 
@@ -348,7 +349,7 @@ impl StoreCore {
     fn report_unreachable(&mut self, store: StoreId) {
         for (region, replica) in &mut self.replicas {
             if replica.report_unreachable(store) {
-                self.dirty.insert(*region);
+                self.dirty_regions.insert(*region);
             }
         }
     }
@@ -429,7 +430,7 @@ impl StoreCore {
         }
 
         // A merge that is applied later may miss this sync, so only these sources' logs may be deleted after it.
-        self.absent.merged_syncing.append(&mut self.absent.merged_unsynced);
+        self.absent.syncing_merge_sources.append(&mut self.absent.unsynced_merge_sources);
         true
     }
 }

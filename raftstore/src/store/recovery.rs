@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// The maximum bytes of log entries that an unsafe recovery reads and applies in one batch.
-const APPLY_BYTES: u64 = 8 << 20;
+const MAX_APPLY_BATCH_BYTES: u64 = 8 << 20;
 
 /// The state of one replica on a stopped store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ fn replay_conf_changes(
     let mut memberships = Vec::new();
     while !indexes.is_empty() {
         let mut entries = Vec::new();
-        log.entries(region.id, LogIndex(indexes.start), LogIndex(indexes.end), APPLY_BYTES, &mut entries)?;
+        log.entries(region.id, LogIndex(indexes.start), LogIndex(indexes.end), MAX_APPLY_BATCH_BYTES, &mut entries)?;
         indexes.start += entries.len() as u64;
         for entry in entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
             let membership = wire::Membership::decode(entry.context.clone()).ok().and_then(|change| {
@@ -230,7 +230,7 @@ fn apply_all(
     let mut next = apply.applied.index.0 + 1;
     while next <= log_state.last.index.0 {
         let mut entries = Vec::new();
-        log.entries(id, LogIndex(next), LogIndex(log_state.last.index.0 + 1), APPLY_BYTES, &mut entries)?;
+        log.entries(id, LogIndex(next), LogIndex(log_state.last.index.0 + 1), MAX_APPLY_BATCH_BYTES, &mut entries)?;
         next += entries.len() as u64;
         // The previous batch may have changed the region.
         let region = Arc::new(read_region(&**engine, id)?);

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The maximum number of regions in one resolved timestamp message, which keeps it at some tens of kilobytes.
-const REGIONS_AT_MOST: usize = 2048;
+const MAX_REGIONS_PER_MESSAGE: usize = 2048;
 
 impl StoreCore {
     /// Tells the followers of `regions` that they may serve reads up to `ts`, once they reach the leader's applied
@@ -37,7 +37,7 @@ impl StoreCore {
         }
 
         for (store, regions) in by_store {
-            for chunk in regions.chunks(REGIONS_AT_MOST) {
+            for chunk in regions.chunks(MAX_REGIONS_PER_MESSAGE) {
                 let resolved = wire::Resolved { ts: ts.0, regions: chunk.to_vec() };
                 out.messages
                     .push((store, wire::RaftMessage { resolved: Some(resolved), ..wire::RaftMessage::default() }));

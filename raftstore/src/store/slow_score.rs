@@ -16,9 +16,9 @@ use crate::clock::Instant;
 
 /// How much a disk's slowness score (0 to 100) rises per second of slow writes. With only slow writes, it takes four
 /// seconds to reach 50, from which PD treats the store as slow.
-const UP_PER_SECOND: f64 = 15.0;
+const SCORE_RISE_PER_SECOND: f64 = 15.0;
 /// The score's decrease per second without slow writes.
-const DOWN_PER_SECOND: f64 = 1.0;
+const SCORE_DECAY_PER_SECOND: f64 = 1.0;
 /// The maximum score.
 const SCORE_MAX: f64 = 100.0;
 /// A log write counts as slow if it takes at least the election timeout divided by this value. That is 100 ms by
@@ -26,7 +26,7 @@ const SCORE_MAX: f64 = 100.0;
 const SLOW_WRITE_DIVISOR: u32 = 10;
 /// At most this much time in slow writes is counted per tick. Otherwise a paused process (in a debugger, or suspended)
 /// would be mistaken for a slow disk.
-const STALL_MAX: Duration = Duration::from_secs(3);
+const MAX_SLOW_TIME_PER_TICK: Duration = Duration::from_secs(3);
 
 /// Rates how slow one disk is, from 0 (healthy) to 100.
 #[derive(Debug)]
@@ -64,9 +64,9 @@ impl SlowScore {
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
-        let slow = std::mem::take(&mut self.slow_time).min(STALL_MAX);
+        let slow = std::mem::take(&mut self.slow_time).min(MAX_SLOW_TIME_PER_TICK);
         let healthy = elapsed.saturating_sub(slow);
-        let change = slow.as_secs_f64() * UP_PER_SECOND - healthy.as_secs_f64() * DOWN_PER_SECOND;
+        let change = slow.as_secs_f64() * SCORE_RISE_PER_SECOND - healthy.as_secs_f64() * SCORE_DECAY_PER_SECOND;
         self.score = (self.score + change).clamp(0.0, SCORE_MAX);
         self.score.round() as u32
     }

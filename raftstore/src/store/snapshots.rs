@@ -26,13 +26,13 @@ pub(super) struct StoreSnapshots {
     /// An installation writes the region's log too, so it must not run concurrently with an earlier log write.
     pending_installs: Vec<(u64, SnapshotTask)>,
     /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
-    deferred: Vec<Removal>,
+    deferred_removals: Vec<Removal>,
 }
 
 impl StoreSnapshots {
     /// Defers the removal of a replica that is installing a snapshot.
     pub(super) fn defer(&mut self, removal: Removal) {
-        self.deferred.push(removal);
+        self.deferred_removals.push(removal);
     }
 
     /// Returns an empty `SnapshotTaskBatch`, in which the replicas collect their snapshot tasks during one batch of
@@ -93,7 +93,7 @@ impl StoreCore {
         let mut stopped_sources = Vec::new();
         for source in sources {
             if let Some(stopped) = self.stop_merge_source(source, &region, out) {
-                self.absent.destroying.insert(source, stopped.region.clone());
+                self.absent.regions_being_destroyed.insert(source, stopped.region.clone());
                 stopped_sources.push(stopped);
             }
         }
@@ -115,7 +115,8 @@ impl StoreCore {
 
     /// Completes a snapshot installation, and resumes any deferred removal of the replica.
     pub(super) fn on_snapshot_installed(&mut self, region: RegionId, out: &mut Outbox) {
-        out.pending_removals.extend(self.snapshots.deferred.extract_if(.., |removal| removal.region == region));
+        out.pending_removals
+            .extend(self.snapshots.deferred_removals.extract_if(.., |removal| removal.region == region));
         let destroyed_sources = self.touch_replica(region).map(Replica::on_snapshot_installed).unwrap_or_default();
         for source in destroyed_sources {
             self.on_destroyed(source, out);

@@ -9,7 +9,7 @@ use super::HashedReplica;
 
 /// The number of recent hash trees that a store keeps. That is enough for the replica comparisons that run
 /// concurrently. Each tree takes at most a few hundred KiB ([`super::tree::NODES_KEPT`]).
-const KEPT_AT_MOST: usize = 32;
+const MAX_RECENT_HASHES: usize = 32;
 
 /// The hashes of recent replica comparisons. The oldest are evicted first.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl RecentHashes {
         let mut hashes = self.0.lock();
         // Replace an earlier result of the same comparison, whose entry may be replayed after a restart.
         hashes.retain(|old| old.id != hashed.id || old.region.id != hashed.region.id);
-        if hashes.len() == KEPT_AT_MOST {
+        if hashes.len() == MAX_RECENT_HASHES {
             hashes.pop_front();
         }
         hashes.push_back(hashed);

@@ -20,11 +20,11 @@ use sha2::{Digest, Sha256};
 
 /// Sets the fan-out of the Merkle tree to about 2² = 4 children per node. A key starts a new node if its CRC-32 has
 /// enough trailing zero bits, and each level needs this many more than the level below.
-const STEP_BITS: u32 = 2;
+const ZERO_BITS_PER_LEVEL: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
-const LOWEST_BITS: u32 = 4;
+const LEAF_ZERO_BITS: u32 = 4;
 /// The largest possible `Level::bits` of a Merkle tree level, since a key's CRC-32 has only 32 bits.
-const HIGHEST_BITS: u32 = 32;
+const MAX_ZERO_BITS: u32 = 32;
 /// The maximum number of nodes in one level of a finished Merkle tree. Larger levels are dropped to bound its size, but
 /// the top level is always kept.
 pub const NODES_KEPT: usize = 4096;
@@ -101,7 +101,7 @@ impl Builder {
     pub fn add(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
         assert!(self.records == 0 || *self.last_key <= *key, "records come in key order");
         // The records of one key, in several column families, stay in one leaf.
-        if *self.last_key != *key && *key != *self.leaf_start && key_hash_zeros(key) >= LOWEST_BITS {
+        if *self.last_key != *key && *key != *self.leaf_start && key_hash_zeros(key) >= LEAF_ZERO_BITS {
             self.finish_leaf(Bytes::copy_from_slice(key));
         }
 
@@ -121,7 +121,7 @@ impl Builder {
     /// Builds the upper levels and returns the tree.
     pub fn finish(mut self) -> MerkleTree {
         self.finish_leaf(Bytes::new());
-        let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
+        let mut levels = vec![Level { bits: LEAF_ZERO_BITS, nodes: self.nodes }];
         while let Some(parent) = levels.last().filter(|level| level.nodes.len() > 1).and_then(parent_level) {
             levels.push(parent);
         }
@@ -147,8 +147,8 @@ fn hash_children(children: &[Node]) -> Hash {
 
 /// Builds the level above `level`; `None` if that is the highest possible.
 fn parent_level(level: &Level) -> Option<Level> {
-    let bits = level.bits + STEP_BITS;
-    if bits > HIGHEST_BITS {
+    let bits = level.bits + ZERO_BITS_PER_LEVEL;
+    if bits > MAX_ZERO_BITS {
         return None;
     }
 
@@ -167,7 +167,7 @@ fn parent_level(level: &Level) -> Option<Level> {
 /// sorted, and adjacent ones are joined.
 pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     if a.range != b.range {
-        return vec![KeyRange::new(a.range.start.clone().min(b.range.start.clone()), later_end(&a.range, &b.range))];
+        return vec![KeyRange::new(a.range.start.clone().min(b.range.start.clone()), max_end_key(&a.range, &b.range))];
     }
     if a.root == b.root {
         return vec![];
@@ -182,7 +182,7 @@ pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     coalesce_ranges(ranges)
 }
 
-fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
+fn max_end_key(a: &KeyRange, b: &KeyRange) -> Bytes {
     if a.end.is_empty() || b.end.is_empty() { Bytes::new() } else { a.end.clone().max(b.end.clone()) }
 }
 

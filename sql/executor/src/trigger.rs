@@ -41,7 +41,7 @@ pub struct TriggerQueue {
     statement_scopes: Vec<StatementTriggerScope>,
     /// For each relation and operation, the index of the entry in `statement_scopes` whose transition tables currently
     /// collect the written rows.
-    open_rounds: BTreeMap<(u32, i16), usize>,
+    open_statement_scopes: BTreeMap<(u32, i16), usize>,
 }
 
 /// A trigger that has events in the queue.
@@ -66,7 +66,7 @@ impl TriggerQueue {
             slots: Vec::new(),
             slot_numbers: BTreeMap::new(),
             statement_scopes: Vec::new(),
-            open_rounds: BTreeMap::new(),
+            open_statement_scopes: BTreeMap::new(),
         }
     }
 
@@ -74,7 +74,7 @@ impl TriggerQueue {
     /// triggers. It need not if another write with the same operation and relation has already fired them.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
         let next_round = self.statement_scopes.len();
-        let round = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(next_round);
+        let round = *self.open_statement_scopes.entry((relation, triggers.operation as i16)).or_insert(next_round);
         let is_first = round == next_round;
         if is_first {
             let tables = triggers
@@ -93,7 +93,7 @@ impl TriggerQueue {
         side: usize,
         row: &[Value],
     ) -> SqlResult<()> {
-        let Some(round) = self.open_rounds.get(&(relation, operation as i16)) else { return Ok(()) };
+        let Some(round) = self.open_statement_scopes.get(&(relation, operation as i16)) else { return Ok(()) };
         let Some(table) = &self.statement_scopes[*round].tables[side] else { return Ok(()) };
         table.lock().push(row)
     }
@@ -108,7 +108,7 @@ impl TriggerQueue {
         rows: &mut TriggerRows,
     ) -> SqlResult<()> {
         let relation = trigger.relation();
-        let round = self.open_rounds.get(&(relation, operation as i16)).copied();
+        let round = self.open_statement_scopes.get(&(relation, operation as i16)).copied();
         let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
             self.slots.push(QueuedTrigger { trigger: trigger.clone(), statement_scope: round, event_count: 0 });
             self.slots.len() as u32 - 1
@@ -154,7 +154,7 @@ impl TriggerQueue {
         let mut tables = [None, None];
         if let Some(round) = round.filter(|_| trigger.transition_tables().contains(&true)) {
             // Reading the transition tables ends the round, so later writes fill new ones.
-            self.open_rounds.retain(|_, open_round| *open_round != round);
+            self.open_statement_scopes.retain(|_, open_round| *open_round != round);
             tables = self.statement_scopes[round]
                 .tables
                 .clone()

@@ -59,10 +59,10 @@ impl Default for RocksOptions {
 
 /// The limit on all memtables together, as a multiple of the data memtable's size. Beyond it RocksDB flushes the
 /// oldest.
-const MEMTABLES_AT_MOST: usize = 3;
+const MAX_MEMTABLES: usize = 3;
 /// The limit on RocksDB's write-ahead log, in bytes. Beyond it the oldest memtable is flushed, so that crash recovery
 /// takes only seconds.
-const WAL_BYTES_AT_MOST: u64 = 256 << 20;
+const MAX_WAL_BYTES: u64 = 256 << 20;
 /// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 
@@ -79,7 +79,7 @@ const DELETIONS_RATIO: f64 = 0.5;
 
 /// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `level0_slowdown_writes_trigger`.
-const LEVEL_0_FILES: (u64, u64) = (10, 20);
+const LEVEL_0_FILE_THRESHOLDS: (u64, u64) = (10, 20);
 /// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `soft_pending_compaction_bytes_limit`.
 const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
@@ -87,23 +87,23 @@ const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
 /// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
 /// delayed by 30 days.
-const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
+const DELAY_BOTTOMMOST_COMPACTION_OPTION: &str = "bottommost_file_compaction_delay=2592000";
 
 /// A RocksDB option that records a checksum of each whole SST file in the manifest.
-const FILE_CHECKSUMS: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
+const FILE_CHECKSUMS_OPTION: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
 
 /// A RocksDB option that turns write groups off. They would save no sync here, and a small batch of the store loop
 /// would wait for a large one of the apply thread that came after it.
-const NO_WRITE_GROUPS: &str = "max_write_batch_group_size_bytes=1";
+const NO_WRITE_GROUPS_OPTION: &str = "max_write_batch_group_size_bytes=1";
 
 /// A RocksDB option that turns the preallocation of files off. It would take a memtable's size, about 70 MB, for an
 /// empty write-ahead log. It only makes frequent syncs cheaper, and commits sync the Raft log instead.
-const NO_PREALLOCATION: &str = "allow_fallocate=false";
+const NO_PREALLOCATION_OPTION: &str = "allow_fallocate=false";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
-const STATISTICS: [(&str, &str, &str); 6] = [
+const PROPERTY_METRICS: [(&str, &str, &str); 6] = [
     ("rocksdb.total-sst-files-size", "rocksdb_sst_bytes", "Size of all SST files."),
     ("rocksdb.estimate-live-data-size", "rocksdb_live_data_bytes", "Estimated size after a full compaction."),
     ("rocksdb.size-all-mem-tables", "rocksdb_memtable_bytes", "Memory of all memtables."),
@@ -121,16 +121,16 @@ pub struct RocksEngine {
     observer: Arc<ObserverSlot>,
     runs: Arc<RunTracker>,
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
-    unreadable_locks: Option<Arc<KeyRange>>,
+    unreadable_lock_range: Option<Arc<KeyRange>>,
     reclaimer: Arc<SpaceReclaimer>,
     ledger: Option<Arc<StateLedger>>,
     damage: Arc<DamageSlot>,
 }
 
 /// The subdirectory for snapshot folders. It is inside RocksDB's directory, because ingestion hard-links from it.
-const FILES: &str = "snapshots";
+const SNAPSHOT_DIRECTORY: &str = "snapshots";
 /// The subdirectory for temporary SST files that are being built or ingested. It is emptied at startup.
-const SCRATCH: &str = "scratch";
+const SCRATCH_DIRECTORY: &str = "scratch";
 
 impl RocksEngine {
     /// Like [`RocksEngine::open_checked`], but accepts whatever RocksDB can recover. It is for offline tools.
@@ -165,7 +165,7 @@ impl RocksEngine {
             .map_err(|e| open_error(directory, &e))?;
         let ledger = ledger.map(|ledger| StateLedger::open(&db, ledger)).transpose()?.map(Arc::new);
 
-        let scratch = directory.join(SCRATCH);
+        let scratch = directory.join(SCRATCH_DIRECTORY);
         if scratch.exists() {
             fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
         }
@@ -173,17 +173,17 @@ impl RocksEngine {
 
         let engine = RocksEngine {
             runs: Arc::default(),
-            unreadable_locks: None,
+            unreadable_lock_range: None,
             db: Arc::new(db),
             scratch_files: Arc::default(),
             observer: Arc::default(),
             reclaimer: Arc::default(),
-            files: Arc::new(DiskFiles::open(&directory.join(FILES))?),
+            files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
             ledger,
             damage,
         };
-        let unreadable_locks = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
-        Ok(RocksEngine { unreadable_locks, ..engine })
+        let unreadable_lock_range = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
+        Ok(RocksEngine { unreadable_lock_range, ..engine })
     }
 
     /// Returns the checksums of the SST files, and brings those of RocksDB's other files up to date in the ledger.
@@ -198,7 +198,10 @@ impl RocksEngine {
     }
 
     fn scratch_file(&self) -> PathBuf {
-        self.db.path().join(SCRATCH).join(format!("{}.sst", self.scratch_files.fetch_add(1, Ordering::Relaxed)))
+        self.db
+            .path()
+            .join(SCRATCH_DIRECTORY)
+            .join(format!("{}.sst", self.scratch_files.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// Ingests the files. RocksDB syncs them and takes ownership of them.
@@ -265,7 +268,7 @@ fn start_background_threads() {
 }
 
 fn database_options(options: RocksOptions) -> Options {
-    let settings = [FILE_CHECKSUMS, NO_WRITE_GROUPS, NO_PREALLOCATION].join(";");
+    let settings = [FILE_CHECKSUMS_OPTION, NO_WRITE_GROUPS_OPTION, NO_PREALLOCATION_OPTION].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
     // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
     db.set_enable_write_thread_adaptive_yield(false);
@@ -277,8 +280,8 @@ fn database_options(options: RocksOptions) -> Options {
 
     // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
     db.set_manual_wal_flush(true);
-    db.set_max_total_wal_size(WAL_BYTES_AT_MOST);
-    db.set_db_write_buffer_size(options.memtable_bytes * MEMTABLES_AT_MOST);
+    db.set_max_total_wal_size(MAX_WAL_BYTES);
+    db.set_db_write_buffer_size(options.memtable_bytes * MAX_MEMTABLES);
     db.set_max_background_jobs(options.background_jobs);
 
     db.set_bytes_per_sync(1 << 20);
@@ -295,11 +298,11 @@ fn database_options(options: RocksOptions) -> Options {
 /// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
 fn log_message(level: LogLevel, message: &str) {
     /// RocksDB gives these notes as warnings for every healthy file that it ingests.
-    const ROUTINE_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
+    const HARMLESS_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
     let message = message.trim_end();
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-        LogLevel::Warn if !ROUTINE_WARNINGS.iter().any(|note| message.contains(note)) => {
+        LogLevel::Warn if !HARMLESS_WARNINGS.iter().any(|note| message.contains(note)) => {
             tracing::warn!(target: "rocksdb", "{message}");
         }
         _ => tracing::debug!(target: "rocksdb", "{message}"),
@@ -321,7 +324,7 @@ fn table_options() -> BlockBasedOptions {
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
-        options = options.get_options_from_string(REWRITE_LATE).expect("RocksDB has the option");
+        options = options.get_options_from_string(DELAY_BOTTOMMOST_COMPACTION_OPTION).expect("RocksDB has the option");
     }
     if matches!(cf, None | Some(Cf::Data)) {
         // The filters of a large table do not fit into the block cache. In partitions, a miss reads 4 KiB of one
@@ -414,8 +417,8 @@ fn damage_reporter(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineErro
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
 /// a key above all stored keys.
 fn end_key(end: &[u8]) -> &[u8] {
-    const AFTER_ALL: [u8; 16] = [0xff; 16];
-    if end.is_empty() { &AFTER_ALL } else { end }
+    const MAX_KEY: [u8; 16] = [0xff; 16];
+    if end.is_empty() { &MAX_KEY } else { end }
 }
 
 fn cf_handle(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
@@ -432,12 +435,12 @@ fn int_property(db: &DB, cf: Cf, name: &str) -> Result<u64, EngineError> {
 /// Such a range is deleted key by key. RocksDB keeps each range tombstone in memory, outside of its caches, until a
 /// compaction drops it. Every dropped temporary table would leave two.
 fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
-    const KEYS_MAX: usize = 256;
-    const BYTES_MAX: usize = 256 << 10;
+    const MAX_SMALL_RANGE_KEYS: usize = 256;
+    const MAX_SMALL_RANGE_BYTES: usize = 256 << 10;
     let mut options = ReadOptions::default();
     options.set_total_order_seek(true);
     options.set_iterate_upper_bound(range.end);
-    options.set_max_skippable_internal_keys(KEYS_MAX as u64);
+    options.set_max_skippable_internal_keys(MAX_SMALL_RANGE_KEYS as u64);
     options.fill_cache(false);
 
     let mut iterator = db.raw_iterator_cf_opt(family, options);
@@ -446,7 +449,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
     iterator.seek(range.start);
     while let Some((key, value)) = iterator.item() {
         bytes += key.len() + value.len();
-        if keys.len() == KEYS_MAX || bytes > BYTES_MAX {
+        if keys.len() == MAX_SMALL_RANGE_KEYS || bytes > MAX_SMALL_RANGE_BYTES {
             return None;
         }
         keys.push(key.to_vec());
@@ -516,12 +519,12 @@ impl Engine for RocksEngine {
             help: "Records that each lock many keys of a large transaction.",
             values,
         };
-        STATISTICS.into_iter().map(statistic).chain([runs]).collect()
+        PROPERTY_METRICS.into_iter().map(statistic).chain([runs]).collect()
     }
 
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         let measures = [
-            ("rocksdb.num-files-at-level0", LEVEL_0_FILES),
+            ("rocksdb.num-files-at-level0", LEVEL_0_FILE_THRESHOLDS),
             ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_BYTES),
         ];
 
@@ -627,7 +630,7 @@ struct RocksSnapshot {
     // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
     runs: RunIndex,
-    unreadable_locks: Option<Arc<KeyRange>>,
+    unreadable_lock_range: Option<Arc<KeyRange>>,
     db: Arc<DB>,
     damage: Arc<DamageSlot>,
 }
@@ -637,25 +640,25 @@ impl RocksSnapshot {
     fn new(engine: &RocksEngine, runs: RunIndex) -> Self {
         let db = engine.db.clone();
         let damage = engine.damage.clone();
-        let unreadable_locks = engine.unreadable_locks.clone();
+        let unreadable_lock_range = engine.unreadable_lock_range.clone();
         let snapshot = db.snapshot();
         // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
         // longer than `self.snapshot` (fields drop in order). The 'static never leaves this struct.
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        RocksSnapshot { snapshot, runs, unreadable_locks, db, damage }
+        RocksSnapshot { snapshot, runs, unreadable_lock_range, db, damage }
     }
 
     /// Fails if a read of `cf` `touches` keys whose runs are unknown.
     fn check_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
-        if cf == Cf::Lock && self.unreadable_locks.as_deref().is_some_and(touches) {
+        if cf == Cf::Lock && self.unreadable_lock_range.as_deref().is_some_and(touches) {
             return Err(EngineError::Corrupt("a block of locks is damaged".into()));
         }
         Ok(())
     }
 
-    fn cursor_with<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
+    fn cursor_with_options<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
         if !upper.is_empty() {
             options.set_iterate_upper_bound(upper);
         }
@@ -685,13 +688,13 @@ impl Snapshot for RocksSnapshot {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         options.set_iterate_lower_bound(lower);
-        self.cursor_with(options, cf, upper)
+        self.cursor_with_options(options, cf, upper)
     }
 
     fn group_cursor<'a>(&'a self, _lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         let mut options = ReadOptions::default();
         options.set_prefix_same_as_start(true);
-        self.cursor_with(options, Cf::Data, upper)
+        self.cursor_with_options(options, Cf::Data, upper)
     }
 }
 

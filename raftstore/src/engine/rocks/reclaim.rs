@@ -10,12 +10,12 @@ use rocksdb::{DB, FlushOptions};
 use super::{Cf, EngineError, cf_handle, engine_error, int_property};
 
 /// The number of tombstones that is worth a flush, by family. A record of `lock` may be a run of 64 KiB.
-const TOMBSTONES_MIN: [(Cf, u64); 2] = [(Cf::Data, 1024), (Cf::Lock, 16)];
+const MIN_TOMBSTONES_TO_FLUSH: [(Cf, u64); 2] = [(Cf::Data, 1024), (Cf::Lock, 16)];
 /// A family with fewer bytes in files has too little to free.
-const FILE_BYTES_MIN: u64 = 1 << 20;
+const MIN_FILE_BYTES_TO_RECLAIM: u64 = 1 << 20;
 
 #[derive(Default)]
-struct FamilyState {
+struct ColumnFamilyState {
     /// The size of the family's files at the last check.
     file_bytes: u64,
     /// The number of tombstones in the memtable at the last check.
@@ -23,7 +23,7 @@ struct FamilyState {
     has_range_tombstone: bool,
 }
 
-impl FamilyState {
+impl ColumnFamilyState {
     /// Records the family's current numbers, and returns whether its memtable should be flushed.
     fn check(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
         let are_files_at_rest = file_bytes == self.file_bytes;
@@ -47,7 +47,7 @@ impl FamilyState {
 
 /// Decides when a memtable is flushed for the sake of its tombstones.
 #[derive(Default)]
-pub(super) struct SpaceReclaimer([Mutex<FamilyState>; 3]);
+pub(super) struct SpaceReclaimer([Mutex<ColumnFamilyState>; 3]);
 
 impl SpaceReclaimer {
     /// Records a range tombstone, which RocksDB's count of deletions leaves out.
@@ -57,11 +57,11 @@ impl SpaceReclaimer {
 
     /// Starts a flush of each family that has tombstones in memory, and the same files as at the last call.
     pub(super) fn flush_deletions(&self, db: &DB) -> Result<(), EngineError> {
-        for (cf, tombstones_min) in TOMBSTONES_MIN {
+        for (cf, tombstones_min) in MIN_TOMBSTONES_TO_FLUSH {
             let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
             let is_due = self.0[cf as usize].lock().check(cf, file_bytes, tombstones, tombstones_min);
-            if is_due && file_bytes >= FILE_BYTES_MIN {
+            if is_due && file_bytes >= MIN_FILE_BYTES_TO_RECLAIM {
                 let mut options = FlushOptions::default();
                 options.set_wait(false);
                 db.flush_cf_opt(cf_handle(db, cf)?, &options).map_err(engine_error)?;
@@ -94,8 +94,8 @@ mod tests {
             engine.approximate_size(b"", b"").unwrap()
         };
         let version = engine.files_version();
-        assert!(size_after_check() > 3 * FILE_BYTES_MIN, "the files have only just changed");
-        assert!(size_after_check() < FILE_BYTES_MIN / 10);
+        assert!(size_after_check() > 3 * MIN_FILE_BYTES_TO_RECLAIM, "the files have only just changed");
+        assert!(size_after_check() < MIN_FILE_BYTES_TO_RECLAIM / 10);
         assert_ne!(engine.files_version(), version);
     }
 }

@@ -52,7 +52,7 @@ impl<'a> RunLookup<'a> {
                 continue;
             }
             if bounds.is_none_or(|run| **run.key <= *key) {
-                *bounds = self.snapshot.runs().layers()[layer_index].above(key).next();
+                *bounds = self.snapshot.runs().layers()[layer_index].runs_above(key).next();
             }
 
             // Unless the layer has the key, note where its next entry may be, so that keys before that skip the layer.
@@ -113,7 +113,7 @@ struct LayerCursor<'a> {
 
 impl LayerCursor<'_> {
     /// Moves to the first of `runs` in which `choose` finds an entry.
-    fn enter<'r>(
+    fn enter_first_matching_run<'r>(
         &mut self,
         runs: impl Iterator<Item = RunBounds<'r>>,
         choose: impl Fn(&Run) -> Option<usize>,
@@ -132,13 +132,15 @@ impl LayerCursor<'_> {
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        self.enter(self.layer.above(key), |run| Some(run.search(key).unwrap_or_else(|position| position)))
+        self.enter_first_matching_run(self.layer.runs_above(key), |run| {
+            Some(run.search(key).unwrap_or_else(|position| position))
+        })
     }
 
     /// Moves to the last entry below `key`. `None` is above all keys.
     fn seek_below(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
         let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|position| position));
-        self.enter(self.layer.up_to(key), |run| end(run).checked_sub(1))
+        self.enter_first_matching_run(self.layer.runs_up_to(key), |run| end(run).checked_sub(1))
     }
 
     fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {

@@ -31,14 +31,14 @@ impl Layer {
     }
 
     /// The runs whose keys lie above `key`, in ascending order.
-    pub(super) fn above<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
+    pub(super) fn runs_above<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
         self.range((Bound::Excluded(Bytes::copy_from_slice(key)), Bound::Unbounded))
     }
 
     /// The runs that begin at or below `key`, in descending order. `None` is above all keys.
-    pub(super) fn up_to<'a>(&'a self, key: Option<&[u8]>) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
+    pub(super) fn runs_up_to<'a>(&'a self, key: Option<&[u8]>) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
         // Only the first run that ends above `key` may or may not begin above it.
-        let end = match key.and_then(|key| Some((key, self.above(key).next()?))) {
+        let end = match key.and_then(|key| Some((key, self.runs_above(key).next()?))) {
             Some((key, run)) if **run.first <= *key => Bound::Included(run.key.clone()),
             Some((_, run)) => Bound::Excluded(run.key.clone()),
             None => Bound::Unbounded,
@@ -47,7 +47,7 @@ impl Layer {
     }
 
     fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
-        self.above(start).take_while(move |run| end.is_empty() || **run.first < *end)
+        self.runs_above(start).take_while(move |run| end.is_empty() || **run.first < *end)
     }
 }
 

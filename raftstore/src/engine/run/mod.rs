@@ -28,7 +28,7 @@ pub use index::{RunBounds, RunIndex, RunTracker};
 /// The length of the id at the end of a run's key, in bytes.
 pub const ID_LEN: usize = 16;
 /// The first byte of a run. No other record of the family may begin with it.
-const TAG: u8 = 0xF2;
+const RUN_TAG_BYTE: u8 = 0xF2;
 const HEADER_LEN: usize = 1 + 3 * 2;
 /// The bytes of an entry's two offsets.
 const OFFSETS_LEN: usize = 4;
@@ -39,7 +39,7 @@ const MAX_ENTRIES: usize = 1024;
 
 /// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
 pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {
-    if record.first() != Some(&TAG) {
+    if record.first() != Some(&RUN_TAG_BYTE) {
         return None;
     }
     key.split_last_chunk::<ID_LEN>().map(|(user_key, _)| user_key)
@@ -53,7 +53,7 @@ pub struct Run {
     /// The run as stored.
     pub record: Bytes,
     /// Where the value prefix, the offsets and the suffixes begin in `record`.
-    sections: [usize; 3],
+    section_offsets: [usize; 3],
 }
 
 impl Run {
@@ -62,13 +62,17 @@ impl Run {
         user_key(key, record)?;
 
         // The header has the lengths of the two prefixes and the number of entries.
-        let value_prefix = HEADER_LEN + number_at(record, 1);
-        let offsets = value_prefix + number_at(record, 3);
-        let suffixes = offsets + OFFSETS_LEN * number_at(record, 5);
+        let value_prefix = HEADER_LEN + read_u16_at(record, 1);
+        let offsets = value_prefix + read_u16_at(record, 3);
+        let suffixes = offsets + OFFSETS_LEN * read_u16_at(record, 5);
 
         // The last offset is the end of the last suffix, and so must be the record's end.
-        let is_whole = suffixes > offsets && suffixes + number_at(record, suffixes - 2) == record.len();
-        is_whole.then(|| Run { key: key.clone(), record: record.clone(), sections: [value_prefix, offsets, suffixes] })
+        let is_whole = suffixes > offsets && suffixes + read_u16_at(record, suffixes - 2) == record.len();
+        is_whole.then(|| Run {
+            key: key.clone(),
+            record: record.clone(),
+            section_offsets: [value_prefix, offsets, suffixes],
+        })
     }
 
     /// Returns the run that `op` writes, if any.
@@ -83,22 +87,22 @@ impl Run {
 
     /// The number of entries.
     pub fn entry_count(&self) -> usize {
-        (self.sections[2] - self.sections[1]) / OFFSETS_LEN
+        (self.section_offsets[2] - self.section_offsets[1]) / OFFSETS_LEN
     }
 
     fn key_prefix(&self) -> &[u8] {
-        &self.record[HEADER_LEN..self.sections[0]]
+        &self.record[HEADER_LEN..self.section_offsets[0]]
     }
 
     fn value_prefix(&self) -> &[u8] {
-        &self.record[self.sections[0]..self.sections[1]]
+        &self.record[self.section_offsets[0]..self.section_offsets[1]]
     }
 
     /// Returns a suffix by its number. Those of keys have even numbers, and those of values odd ones.
     #[inline]
     fn suffix(&self, number: usize) -> &[u8] {
-        let [_, offsets, suffixes] = self.sections;
-        let end = |number: usize| number_at(&self.record, offsets + 2 * number);
+        let [_, offsets, suffixes] = self.section_offsets;
+        let end = |number: usize| read_u16_at(&self.record, offsets + 2 * number);
         let start = if number == 0 { 0 } else { end(number - 1) };
         self.record[suffixes..].get(start..end(number)).unwrap_or_default()
     }
@@ -201,7 +205,7 @@ fn malformed() -> EngineError {
 
 /// Reads a u16, or 0 beyond the record's end.
 #[inline]
-fn number_at(record: &[u8], offset: usize) -> usize {
+fn read_u16_at(record: &[u8], offset: usize) -> usize {
     record.get(offset..offset + 2).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]).into())
 }
 
@@ -224,7 +228,7 @@ fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 
     let bytes: usize = suffixes.iter().map(|suffix| 2 + suffix.len()).sum();
     let mut record = Vec::with_capacity(HEADER_LEN + key_prefix.len() + value_prefix.len() + bytes);
 
-    record.push(TAG);
+    record.push(RUN_TAG_BYTE);
     for number in [key_prefix.len(), value_prefix.len(), entries.len()] {
         record.put_u16_le(number as u16);
     }

@@ -29,7 +29,7 @@ pub(crate) use write::{LockingRead, WriteSession};
 use crate::backend::Backend;
 
 /// The number of execution steps (small units of work, such as one row) between two checks for query cancellation.
-const INTERRUPT_INTERVAL: u32 = 256;
+const INTERRUPT_CHECK_STEPS: u32 = 256;
 
 /// The reader of a plan's tables. A plan that has no table may run without one.
 pub struct TableAccess(Option<Reader>);
@@ -245,7 +245,7 @@ impl Execution<'_> {
     #[inline]
     pub fn tick(&mut self) -> SqlResult<()> {
         self.state.steps = self.state.steps.wrapping_add(1);
-        if self.state.steps.is_multiple_of(INTERRUPT_INTERVAL) { self.backend.check_interrupts() } else { Ok(()) }
+        if self.state.steps.is_multiple_of(INTERRUPT_CHECK_STEPS) { self.backend.check_interrupts() } else { Ok(()) }
     }
 
     /// Updates a node's EXPLAIN ANALYZE metrics, if they are being collected.

@@ -20,8 +20,8 @@ struct BranchHead {
 pub(super) struct AppendState {
     inputs: Vec<Input>,
     /// The indexes of the inputs (branches) to read from next, as a stack.
-    pending: Vec<usize>,
-    /// When merging: the next row of each branch that is not in `pending`, smallest key first.
+    pending_branches: Vec<usize>,
+    /// When merging: the next row of each branch that is not in `pending_branches`, smallest key first.
     heads: BinaryHeap<Reverse<BranchHead>>,
 }
 
@@ -30,9 +30,9 @@ impl Operator for AppendState {
 
     fn rescan(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.inputs.resize_with(node.branches.len(), Input::default);
-        self.pending = prune_branches(&node, execution)?;
-        self.pending.reverse();
-        for branch in &self.pending {
+        self.pending_branches = prune_branches(&node, execution)?;
+        self.pending_branches.reverse();
+        for branch in &self.pending_branches {
             self.inputs[*branch].rescan(demand);
         }
         self.heads.clear();
@@ -41,7 +41,7 @@ impl Operator for AppendState {
 
     fn next(&mut self, node: NodeRef<Append>, execution: &mut Execution) -> SqlResult<bool> {
         // A plain Append stays on a branch until it ends. A merge takes one row from each pending branch.
-        while let Some(&index) = self.pending.last() {
+        while let Some(&index) = self.pending_branches.last() {
             let branch = &node.branches[index];
             if self.inputs[index].next(&branch.node, execution)? {
                 execution.copy_from(branch, node.columns.iter().copied());
@@ -54,7 +54,7 @@ impl Operator for AppendState {
                 execution.serialize(&branch.node.output, &mut head.row);
                 self.heads.push(Reverse(head));
             }
-            self.pending.pop();
+            self.pending_branches.pop();
         }
 
         // Output the smallest head. Its branch must supply a new one in the next call.
@@ -62,7 +62,7 @@ impl Operator for AppendState {
         let branch = &node.branches[head.branch];
         execution.deserialize(&branch.node.output, &head.row)?;
         execution.copy_from(branch, node.columns.iter().copied());
-        self.pending.push(head.branch);
+        self.pending_branches.push(head.branch);
         Ok(true)
     }
 

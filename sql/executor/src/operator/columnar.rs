@@ -20,7 +20,7 @@ pub(crate) struct ColumnarState {
     run: Option<Box<dyn ColumnarRun>>,
     row_plan: Input,
     /// Whether the engine has declined the query once. Rescans then go straight to the fallback plan.
-    has_given_up: bool,
+    uses_fallback_plan: bool,
     /// The remaining rows of the current Arrow batch, not yet converted into `chunk`.
     remaining_batch: Option<RecordBatch>,
     /// The next `chunk_rows` rows, converted from Arrow to `Value`s, as one iterator per column.
@@ -65,7 +65,7 @@ impl Operator for ColumnarState {
         self.remaining_batch = None;
         self.chunk_rows = 0;
 
-        if !self.has_given_up
+        if !self.uses_fallback_plan
             && let Some(mut run) = open(&node, execution, None)?
         {
             let has_started = execution.wait(run.start())?;
@@ -75,7 +75,7 @@ impl Operator for ColumnarState {
             }
         }
 
-        self.has_given_up = self.run.is_none();
+        self.uses_fallback_plan = self.run.is_none();
         self.row_plan.rescan(demand);
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The number of partitions of a spilled join. Each costs two files with their buffers.
-const PARTITIONS: u64 = 32;
+const SPILL_PARTITION_COUNT: u64 = 32;
 
 #[derive(Clone, Copy, Default)]
 enum Phase {
@@ -38,7 +38,7 @@ pub(super) struct HashJoinState {
     table: JoinTable,
     /// The values of the outer query's columns for which the hash table was built. A rescan with the same values can
     /// reuse the table, if it holds the whole inner side.
-    built_for: OuterValueTracker,
+    outer_value_tracker: OuterValueTracker,
     /// The partitions on disk that are still to be joined, with the current one last. `None` if the join fits in
     /// memory.
     partitions: Option<Vec<Partition>>,
@@ -59,7 +59,7 @@ impl Operator for HashJoinState {
         // After a spill the table holds only the last chunk, so it cannot be reused.
         if self.partitions.take().is_some() {
             self.table = JoinTable::default();
-            self.built_for = OuterValueTracker::default();
+            self.outer_value_tracker = OuterValueTracker::default();
         }
 
         // As in PostgreSQL, fetch one outer row first if that is cheap: an empty outer side makes the build
@@ -76,7 +76,7 @@ impl Operator for HashJoinState {
         let is_plain =
             |key: &JoinKey| eval::as_column(key.inner.expr()).is_some_and(|column| node.inner.output.contains(&column));
         let source = if node.keys.iter().all(is_plain) { &node.inner } else { node.header };
-        if self.built_for.update(source, &source.outer_columns, execution) {
+        if self.outer_value_tracker.update(source, &source.outer_columns, execution) {
             self.build(&node, execution)?;
             execution.record(node.header, |metrics| metrics.has_spilled |= self.partitions.is_some());
         } else if emits_unmatched_inner(&node) {
@@ -170,7 +170,8 @@ impl HashJoinState {
 
     /// Spills the hash table and the rest of both inputs to partition files on disk.
     fn spill(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
-        let new_files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
+        let new_files =
+            || (0..SPILL_PARTITION_COUNT).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
         let mut inner = new_files();
         let mut outer = new_files();
         let mut record = Vec::new();
@@ -181,7 +182,7 @@ impl HashJoinState {
             record.clear();
             pack(key, &mut record);
             execution.serialize(side, &mut record);
-            files[(hasher.finish() % PARTITIONS) as usize].push(&record)
+            files[(hasher.finish() % SPILL_PARTITION_COUNT) as usize].push(&record)
         };
 
         // The inner side: first the rows that are in the table, then those not read yet.

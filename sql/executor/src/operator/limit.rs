@@ -9,9 +9,9 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 #[derive(Default)]
 pub(super) struct LimitState {
     input: Input,
-    to_skip: u64,
+    rows_to_skip: u64,
     /// The number of rows still to return; `None` without a limit.
-    to_yield: Option<u64>,
+    rows_to_return: Option<u64>,
     /// WITH TIES: the key of the last row within the limit.
     last_key: Option<Vec<u8>>,
     key: Vec<u8>,
@@ -21,15 +21,15 @@ impl Operator for LimitState {
     type Node = Limit;
 
     fn rescan(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.to_skip, self.to_yield) = evaluate_offset_limit(&node, execution)?;
+        (self.rows_to_skip, self.rows_to_return) = evaluate_offset_limit(&node, execution)?;
         self.last_key = None;
-        self.input.rescan(input_demand(&node, (self.to_skip, self.to_yield), demand));
+        self.input.rescan(input_demand(&node, (self.rows_to_skip, self.rows_to_return), demand));
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Limit>, execution: &mut Execution) -> SqlResult<bool> {
         // Past the limit, only WITH TIES returns more rows: those with the last row's key.
-        if self.to_yield == Some(0) {
+        if self.rows_to_return == Some(0) {
             if self.last_key.is_none() || !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
@@ -38,14 +38,14 @@ impl Operator for LimitState {
         }
 
         // Skip the OFFSET, the first time, and read one more row to return.
-        for _ in 0..=std::mem::take(&mut self.to_skip) {
+        for _ in 0..=std::mem::take(&mut self.rows_to_skip) {
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
         }
 
-        self.to_yield = self.to_yield.map(|rows| rows - 1);
-        if self.to_yield == Some(0) && !node.ties.is_empty() {
+        self.rows_to_return = self.rows_to_return.map(|rows| rows - 1);
+        if self.rows_to_return == Some(0) && !node.ties.is_empty() {
             execution.encode_group(&node.ties, self.last_key.insert(Vec::new()))?;
         }
         Ok(true)

@@ -45,12 +45,12 @@ macro_rules! operators {
 
         $(impl AnyOperator for $state {
             fn rescan_node(&mut self, header: &Node, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-                let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node()) };
+                let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node_error()) };
                 Operator::rescan(self, NodeRef { header, fields }, execution, demand)
             }
 
             fn next_of_node(&mut self, header: &Node, execution: &mut Execution) -> SqlResult<bool> {
-                let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node()) };
+                let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node_error()) };
                 Operator::next(self, NodeRef { header, fields }, execution)
             }
 
@@ -92,6 +92,6 @@ operators! {
 }
 
 #[cold]
-fn wrong_node() -> SqlError {
+fn wrong_node_error() -> SqlError {
     SqlError::internal("an operator was called with a node of another kind")
 }

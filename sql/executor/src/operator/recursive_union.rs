@@ -13,8 +13,8 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct RecursiveUnionState {
-    initial: Input,
-    recursive: Input,
+    non_recursive_term: Input,
+    recursive_term: Input,
     is_recursing: bool,
     /// The iteration counter. It is not reset by a rescan, so that each work table gets a distinct number.
     iteration: i64,
@@ -31,16 +31,16 @@ impl Operator for RecursiveUnionState {
         self.is_recursing = false;
         self.new_rows = None;
         self.distinct_rows = None;
-        self.initial.rescan(demand.loose());
+        self.non_recursive_term.rescan(demand.loose());
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<RecursiveUnion>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
             let (input, branch) = if self.is_recursing {
-                (&mut self.recursive, &node.recursive)
+                (&mut self.recursive_term, &node.recursive)
             } else {
-                (&mut self.initial, &node.initial)
+                (&mut self.non_recursive_term, &node.initial)
             };
             if !input.next(&branch.node, execution)? {
                 // The iteration has ended. Its rows become the next work table; without any, the recursion ends.
@@ -52,7 +52,7 @@ impl Operator for RecursiveUnionState {
                 self.iteration += 1;
                 // The pseudo-column changes, so that results cached for the previous work table are computed again.
                 execution.set(node.work_table, Value::Int8(self.iteration));
-                self.recursive.rescan(Demand::All);
+                self.recursive_term.rescan(Demand::All);
                 continue;
             }
 

@@ -165,7 +165,7 @@ impl ReversibleNode {
             Self::Limit(limit) => {
                 limit.bounds = None;
                 limit.position = 0;
-                limit.edge = None;
+                limit.stop_position = None;
                 limit.input.rewind();
             }
             Self::Append(append) => {
@@ -285,7 +285,7 @@ impl MaterializedNode {
 }
 
 /// Where a LIMIT has stopped, beyond the last or the first of its rows.
-struct LimitEdge {
+struct LimitStopPosition {
     /// The direction of the step that found no row.
     direction: Direction,
     /// The row that the input is still on, which a step back returns without computing it again. `None` if the input
@@ -302,7 +302,7 @@ pub(crate) struct ReversibleLimit {
     bounds: Option<(u64, Option<u64>)>,
     /// The number of the row that was returned last, from 1.
     position: u64,
-    edge: Option<LimitEdge>,
+    stop_position: Option<LimitStopPosition>,
     /// WITH TIES: the key of the last row within the limit.
     last_key: Vec<u8>,
 }
@@ -316,7 +316,7 @@ impl ReversibleLimit {
             has_volatile_bounds,
             bounds: None,
             position: 0,
-            edge: None,
+            stop_position: None,
             last_key: Vec::new(),
         }
     }
@@ -334,13 +334,13 @@ impl ReversibleLimit {
         if self.position == 0 && (direction == Direction::Backward || count == Some(0)) {
             return Ok(false);
         }
-        if self.edge.as_ref().is_some_and(|edge| edge.direction == direction) {
+        if self.stop_position.as_ref().is_some_and(|edge| edge.direction == direction) {
             return Ok(false);
         }
 
-        match (self.edge.take(), direction) {
+        match (self.stop_position.take(), direction) {
             // A step back from an edge returns the row that was returned last.
-            (Some(LimitEdge { row: Some(row), .. }), _) => {
+            (Some(LimitStopPosition { row: Some(row), .. }), _) => {
                 execution.deserialize(&self.node.input.output, &row).map(|()| true)
             }
             (Some(_), _) => self.input.step(direction, demand, execution),
@@ -393,7 +393,7 @@ impl ReversibleLimit {
         if has_row {
             self.position += 1
         } else {
-            self.edge = Some(LimitEdge { direction: Direction::Forward, row: None })
+            self.stop_position = Some(LimitStopPosition { direction: Direction::Forward, row: None })
         }
         Ok(has_row)
     }
@@ -402,7 +402,7 @@ impl ReversibleLimit {
     fn stop_on_row(&mut self, direction: Direction, execution: &Execution) -> bool {
         let mut row = Vec::new();
         execution.serialize(&self.node.input.output, &mut row);
-        self.edge = Some(LimitEdge { direction, row: Some(row) });
+        self.stop_position = Some(LimitStopPosition { direction, row: Some(row) });
         false
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct RowBuffer {
     error: Option<SqlError>,
     /// The row that the input returned last. It is saved here while a buffered or rechecked row occupies the input's
     /// registers (value slots).
-    last: Option<Vec<Value>>,
+    last_input_row: Option<Vec<Value>>,
 }
 
 impl RowBuffer {
@@ -42,7 +42,7 @@ impl RowBuffer {
         self.values.clear();
         self.row_count = 0;
         self.error = None;
-        self.last = None;
+        self.last_input_row = None;
     }
 
     /// Returns the number of buffered rows.
@@ -86,7 +86,7 @@ impl RowBuffer {
 
     /// Saves the input's registers, which buffered rows are about to occupy.
     pub fn end_read_ahead(&mut self, input: &Node, execution: &mut Execution) {
-        self.last = Some(execution.values(&input.output).cloned().collect());
+        self.last_input_row = Some(execution.values(&input.output).cloned().collect());
     }
 
     /// Replaces the last buffered row by an error, which ends the input.
@@ -131,7 +131,7 @@ impl RowBuffer {
 
     /// Reads a row from the input. Its registers are restored first, because an input relies on their contents.
     fn read(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        if let Some(last) = self.last.take() {
+        if let Some(last) = self.last_input_row.take() {
             execution.assign(&input.output, last);
         }
         self.input.next(input, execution)
@@ -150,8 +150,8 @@ impl RowBuffer {
         value: &Bytes,
         execution: &mut Execution,
     ) -> SqlResult<()> {
-        // Save the input's own row before it is overwritten; see `last`.
-        self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
+        // Save the input's own row before it is overwritten; see `last_input_row`.
+        self.last_input_row.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
 
         let target = Target::of(member);
         let row = target.codec.decode(key, value)?;

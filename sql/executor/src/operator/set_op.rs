@@ -14,8 +14,8 @@ use crate::{
 };
 
 /// Tags appended to the sort key, so that right rows sort before equal left rows.
-const RIGHT: u8 = 0;
-const LEFT: u8 = 1;
+const RIGHT_INPUT_TAG: u8 = 0;
+const LEFT_INPUT_TAG: u8 = 1;
 
 #[derive(Default)]
 pub(super) struct SetOpState {
@@ -37,10 +37,12 @@ impl Operator for SetOpState {
         let mut key = Vec::new();
         let mut incomparable = IncomparableKeys::default();
 
-        for (input, branch, side) in [(&mut self.left, &node.left, LEFT), (&mut self.right, &node.right, RIGHT)] {
+        for (input, branch, side) in
+            [(&mut self.left, &node.left, LEFT_INPUT_TAG), (&mut self.right, &node.right, RIGHT_INPUT_TAG)]
+        {
             input.rescan(Demand::All);
             // Only left rows are ever returned, so right rows need just their key.
-            let stored_columns = if side == LEFT { &node.columns[..] } else { &[] };
+            let stored_columns = if side == LEFT_INPUT_TAG { &node.columns[..] } else { &[] };
             while input.next(&branch.node, execution)? {
                 execution.copy_from(branch, node.columns.iter().copied());
                 execution.encode_key(&node.keys, &mut key)?;
@@ -63,7 +65,7 @@ impl Operator for SetOpState {
                 self.right_rows = 0;
             }
 
-            if *side == RIGHT {
+            if *side == RIGHT_INPUT_TAG {
                 self.right_rows += 1;
                 continue;
             }

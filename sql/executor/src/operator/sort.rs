@@ -14,7 +14,7 @@ use crate::{
 
 /// The minimum number of rows in a batch of an incremental sort. Small groups are sorted together, because each batch
 /// has a fixed cost.
-const INCREMENTAL_ROWS: u64 = 32;
+const MIN_INCREMENTAL_BATCH_ROWS: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct SortState {
@@ -76,7 +76,7 @@ impl SortState {
     /// Reads input rows into `sorter`. An incremental sort stops at the first change of the presorted keys after the
     /// batch has reached its minimum size.
     fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
-        let min_batch_rows = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
+        let min_batch_rows = self.bound.unwrap_or(u64::MAX).clamp(1, MIN_INCREMENTAL_BATCH_ROWS);
         let mut key = Vec::new();
         // The presorted keys of the batch's last group. It is empty, and so matches any key, until that is known.
         let mut last_group_prefix = Vec::new();

@@ -121,7 +121,7 @@ pub(super) struct PlanHistory {
     generic: Option<Arc<CachedPlan>>,
     /// Whether the statement has no usable generic plan. Either generic planning failed, as it does for `CASE WHEN $1
     /// THEN 1 / 0 END`, or the plan cannot be shared between sessions.
-    lacks_generic: bool,
+    lacks_generic_plan: bool,
     has_run: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
     /// [`VOTES_FOR_GENERIC`], the generic plan is used.
@@ -164,7 +164,7 @@ impl CachedQuery {
         // The generic plan is made at the second execution, so that a statement that runs once is planned once.
         let should_make_generic = mode != PlanCacheMode::ForceCustom
             && history.has_run
-            && !history.lacks_generic
+            && !history.lacks_generic_plan
             && history.generic.is_none();
         if should_make_generic {
             match self.make_generic(settings, maker) {
@@ -172,7 +172,9 @@ impl CachedQuery {
                 Ok(_) => {}
                 // Fall back to custom plans if constant folding failed (class 22) or a feature is unsupported (class
                 // 0A).
-                Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => self.plans.lock().lacks_generic = true,
+                Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => {
+                    self.plans.lock().lacks_generic_plan = true
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -196,7 +198,7 @@ impl CachedQuery {
 
         let mut history = self.plans.lock();
         if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
-            history.lacks_generic = true;
+            history.lacks_generic_plan = true;
         } else if history.settings == settings {
             history.generic = Some(Arc::clone(&plan));
             history.generic_plan_score = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC } else { 0 };

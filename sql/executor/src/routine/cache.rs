@@ -23,7 +23,7 @@ use super::{
 
 /// The maximum number of `CatalogView`s in one `RoutineCache` cache. There is one per combination of catalog version, user
 /// and search path, so functions with SECURITY DEFINER or SET clauses need several.
-const MAX_VIEWS: usize = 12;
+const MAX_CATALOG_VIEWS: usize = 12;
 
 thread_local! {
     /// The cache of the session that runs on this thread.
@@ -161,7 +161,7 @@ impl RoutineCache {
             sql_functions: RefCell::default(),
         });
 
-        views.truncate(MAX_VIEWS - 1);
+        views.truncate(MAX_CATALOG_VIEWS - 1);
         views.insert(0, Rc::clone(&view));
         Ok(view)
     }

@@ -14,6 +14,6 @@ pub(super) fn element(type_oid: u32) -> u32 {
 }
 
 /// Returns whether a type is composite.
-pub(super) fn is_complex(type_oid: u32) -> bool {
+pub(super) fn is_composite(type_oid: u32) -> bool {
     catalog::type_of(type_oid).is_some_and(|row| row.relation().is_some())
 }

@@ -28,10 +28,10 @@ pub(super) struct SqlFunction {
     result: u32,
     columns: Option<Vec<ResultColumn>>,
     /// The statements of a body that is a string.
-    parsed: Vec<ParsedStatement>,
+    parsed_statements: Vec<ParsedStatement>,
     statements: Vec<OnceCell<Rc<BodyStatement>>>,
     /// If a statement has a literal such as `'today'`, the start of the client's statement in which that was read.
-    read_at: Cell<Option<i64>>,
+    time_literal_read_at: Cell<Option<i64>>,
 }
 
 /// An analysed statement of a body.
@@ -47,7 +47,7 @@ struct BodyStatement {
 #[derive(Clone, Default)]
 struct ResultShape {
     /// If the columns are the fields of a value, their types. Otherwise the only column is the value.
-    packed_types: Option<Vec<u32>>,
+    composite_field_types: Option<Vec<u32>>,
     /// The fields that a value of type `record` must have.
     fields: Option<Arc<[ResultColumn]>>,
     names: Option<Arc<[String]>>,
@@ -56,7 +56,7 @@ struct ResultShape {
 impl ResultShape {
     /// Converts a row of the last statement to a value of the function.
     fn value(&self, row: Vec<Value>) -> Result<Value> {
-        let mut record = match &self.packed_types {
+        let mut record = match &self.composite_field_types {
             Some(types) => Box::new(Record::new(types.clone(), row)),
             None => match (row.into_iter().next().unwrap_or(Value::Null), &self.fields) {
                 (Value::Record(mut record), Some(fields)) => {
@@ -120,12 +120,12 @@ fn body_session(frame: &CallFrame<'_>, function: &pg::catalog::Function) -> Sess
 impl SqlFunction {
     fn new(call: FunctionCall<'_>) -> Result<Self> {
         let function = Arc::clone(call.function);
-        let (parsed, count) = match &function.sql_body {
+        let (parsed_statements, count) = match &function.sql_body {
             Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
             None => {
-                let parsed = pg::parse(&function.source)?;
-                let count = parsed.len();
-                (parsed, count)
+                let parsed_statements = pg::parse(&function.source)?;
+                let count = parsed_statements.len();
+                (parsed_statements, count)
             }
         };
 
@@ -136,8 +136,8 @@ impl SqlFunction {
             result: call.result,
             columns: call.columns.map(<[_]>::to_vec),
             statements: (0..count).map(|_| OnceCell::new()).collect(),
-            parsed,
-            read_at: Cell::new(None),
+            parsed_statements,
+            time_literal_read_at: Cell::new(None),
         })
     }
 
@@ -147,7 +147,9 @@ impl SqlFunction {
         let mut functions = view.sql_functions.borrow_mut();
         let forms = functions.entry(call.function.oid).or_default();
         // A form with a literal such as `'today'` lasts only for the client's statement in which that was read.
-        forms.retain(|form| form.read_at.get().is_none_or(|start| start == frame.runtime().statement_start()));
+        forms.retain(|form| {
+            form.time_literal_read_at.get().is_none_or(|start| start == frame.runtime().statement_start())
+        });
 
         let matches_call = |form: &&Rc<SqlFunction>| {
             (&form.argument_types[..], form.collation, form.result)
@@ -173,7 +175,7 @@ impl SqlFunction {
     fn node(&self, index: usize) -> Result<&Node> {
         match &self.function.sql_body {
             Some(body) => Ok(standard_statements(body.node()?)[index]),
-            None => Ok(self.parsed[index].node()),
+            None => Ok(self.parsed_statements[index].node()),
         }
     }
 
@@ -187,7 +189,7 @@ impl SqlFunction {
         };
 
         Ok(ResultShape {
-            packed_types: is_packed.then(|| query.outputs().map(|target| target.expr.ty).collect()),
+            composite_field_types: is_packed.then(|| query.outputs().map(|target| target.expr.ty).collect()),
             fields: fields.map(Arc::from),
             names,
         })
@@ -205,7 +207,7 @@ impl SqlFunction {
         let analysis = frame.report(analyzer.compile(query))?;
 
         if self.function.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
-            self.read_at.set(Some(frame.runtime().statement_start()));
+            self.time_literal_read_at.set(Some(frame.runtime().statement_start()));
         }
         Ok((analysis, shape))
     }
@@ -224,14 +226,14 @@ impl SqlFunction {
 
     /// Runs a utility statement, whose query may read the arguments.
     fn run_utility(&self, frame: &CallFrame<'_>, parsed: &ParsedStatement, arguments: &[Value]) -> Result<()> {
-        let text = utility::with_values(frame, parsed, |mut analyzer, node| {
+        let text = utility::inline_parameter_values(frame, parsed, |mut analyzer, node| {
             Ok((analyzer.function_statement(self.call(), node)?, arguments.to_vec()))
         })?;
         frame.run_utility(&text).map(drop)
     }
 
     /// Adds the CONTEXT line to an error in a statement, or makes the body its query if it has a position there.
-    fn locate(&self, error: Error, stage: &str) -> Error {
+    fn add_error_context(&self, error: Error, stage: &str) -> Error {
         let error = match self.function.sql_body {
             None => super::plpgsql::syntax::with_internal_query(error, &self.function.source),
             Some(_) => error.with_position(None),
@@ -252,7 +254,7 @@ pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> O
         && statement.writing_command().is_none()
         && !statement.locks_rows()
         && !statement.relations().into_iter().any(pg::oids::is_system)
-        && function.read_at.get().is_none();
+        && function.time_literal_read_at.get().is_none();
     is_plain.then(|| statement.into_query())
 }
 
@@ -282,7 +284,8 @@ pub(super) fn start(
 
     let count = function.statements.len();
     let generation = frame.generation();
-    let is_query = |index: usize| function.parsed.get(index).is_none_or(|parsed| parsed.kind() == Kind::Rows);
+    let is_query =
+        |index: usize| function.parsed_statements.get(index).is_none_or(|parsed| parsed.kind() == Kind::Rows);
 
     // Without a final query there is nothing to return. The analyser has the error for that.
     if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
@@ -294,14 +297,14 @@ pub(super) fn start(
     let mut result = ResultRows::default();
     for index in 0..count {
         let stage = || format!("statement {}", index + 1);
-        let in_statement = |error: Error| function.locate(error.with_position(None), &stage());
+        let in_statement = |error: Error| function.add_error_context(error.with_position(None), &stage());
         if !is_query(index) {
-            if matches!(function.parsed[index].node(), Node::TransactionStmt(_)) {
-                let command = super::frame::command_name(function.parsed[index].text());
+            if matches!(function.parsed_statements[index].node(), Node::TransactionStmt(_)) {
+                let command = super::frame::command_name(function.parsed_statements[index].text());
                 let message = format!("{command} is not allowed in an SQL function");
                 return Err(at_startup(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
             }
-            function.run_utility(frame, &function.parsed[index], arguments).map_err(in_statement)?;
+            function.run_utility(frame, &function.parsed_statements[index], arguments).map_err(in_statement)?;
             continue;
         }
 
@@ -309,7 +312,7 @@ pub(super) fn start(
         let statement = loop {
             let is_current = frame.generation() == generation;
             let form = if is_current { Rc::clone(&function) } else { SqlFunction::cached(frame, call)? };
-            let statement = form.prepared(frame, index).map_err(|error| function.locate(error, &stage()))?;
+            let statement = form.prepared(frame, index).map_err(|error| function.add_error_context(error, &stage()))?;
             for command in statement.parts.iter().filter_map(|part| part.writing_command) {
                 frame.runtime().call_scope().check_writes(command).map_err(at_startup)?;
             }

@@ -57,7 +57,7 @@ fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(Parse
 
 /// Returns the text of a utility statement with the values of its query's parameters as constants. `analyze` gives that
 /// query and those values. The position of an error refers to the statement's source.
-pub(super) fn with_values(
+pub(super) fn inline_parameter_values(
     frame: &CallFrame<'_>,
     outer: &ParsedStatement,
     analyze: impl FnOnce(Analyzer<'_>, &Node) -> Result<(Query, Vec<Value>)>,

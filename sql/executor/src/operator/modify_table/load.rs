@@ -23,9 +23,9 @@ use super::{ModifyTableCall, is_plain_insert, row::row_bytes};
 use crate::operator::row_buffer::BATCH_ROWS;
 
 /// The number of rows from which a load of files is worthwhile.
-const LOAD_ROWS: usize = 8192;
+const MIN_BULK_LOAD_ROWS: usize = 8192;
 /// The number of bytes from which a load of files is worthwhile.
-const LOAD_BYTES: usize = 4 << 20;
+const MIN_BULK_LOAD_BYTES: usize = 4 << 20;
 /// A load of runs needs at most this many times [`kv::Client::min_run_keys`] rows.
 const RUN_KEYS_FACTOR: usize = 8;
 /// The maximum number of partitions with a writer. Each writer has its own sort buffers.
@@ -48,8 +48,8 @@ pub(super) struct BulkLoad {
 
 impl BulkLoad {
     fn is_full(&self) -> bool {
-        let max_rows = if self.checks_rows { BATCH_ROWS } else { LOAD_ROWS };
-        self.bytes >= LOAD_BYTES || self.rows.len() >= max_rows
+        let max_rows = if self.checks_rows { BATCH_ROWS } else { MIN_BULK_LOAD_ROWS };
+        self.bytes >= MIN_BULK_LOAD_BYTES || self.rows.len() >= max_rows
     }
 }
 

@@ -269,7 +269,7 @@ impl ModifyTableCall<'_, '_> {
 
     /// In optimistic mode, records that this row is processed without a lock. Call it before evaluating any expression
     /// on the row: if the expression fails, the row is checked for a concurrent write that may explain the error.
-    pub(super) fn note_unlocked(&mut self, key: &Bytes) {
+    pub(super) fn record_unlocked_row(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
             self.state.locks.unlocked.truncate(BATCH_ROWS);
             self.state.locks.unlocked.push(key.clone());
@@ -376,15 +376,15 @@ impl ModifyTableCall<'_, '_> {
 
     /// Records a row that was locked for a write but then left unchanged. Its lock is later downgraded, so that another
     /// transaction's ON CONFLICT DO NOTHING need not wait for it.
-    pub(super) fn record_unwritten(&mut self, key: Bytes) {
+    pub(super) fn record_unwritten_row(&mut self, key: Bytes) {
         self.state.unverified_rows += 1;
         if !self.execution.state.writes.commit_follows {
             self.state.locks.unwritten.push(key);
         }
     }
 
-    /// Downgrades the locks of the rows from [`Self::record_unwritten`].
-    pub(super) fn release_unwritten(&mut self) -> SqlResult<()> {
+    /// Downgrades the locks of the rows from [`Self::record_unwritten_row`].
+    pub(super) fn downgrade_unwritten_row_locks(&mut self) -> SqlResult<()> {
         let keys = std::mem::take(&mut self.state.locks.unwritten);
         if keys.is_empty() {
             return Ok(());

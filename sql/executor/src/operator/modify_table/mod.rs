@@ -210,13 +210,13 @@ impl ModifyTableCall<'_, '_> {
             self.execution.state.writes.input_rows += u64::from(is_root);
 
             let is_written = if std::mem::take(&mut self.state.has_pending_insert) {
-                self.write_unmatched()?
+                self.process_unmatched_row()?
             } else if self.node.relation.table.is_none() {
                 self.write_view()?
             } else if let OldRow::Stored { row, value, .. } = &self.node.old_row {
-                self.write_joined(row, *value)?
+                self.process_matched_row(row, *value)?
             } else {
-                self.write_unmatched()?
+                self.process_unmatched_row()?
             };
             self.execution.state.writes.row_count += u64::from(is_written && is_root);
 
@@ -281,7 +281,7 @@ impl ModifyTableCall<'_, '_> {
     fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         self.state.unverified_rows = 0;
         self.state.unverified_bytes = 0;
-        self.release_unwritten()?;
+        self.downgrade_unwritten_row_locks()?;
         self.execution.verify_keys(at_commit)
     }
 

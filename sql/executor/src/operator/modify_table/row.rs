@@ -80,7 +80,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Processes an input row of INSERT, or of MERGE's WHEN NOT MATCHED. Returns whether a row was written.
-    pub(super) fn write_unmatched(&mut self) -> SqlResult<bool> {
+    pub(super) fn process_unmatched_row(&mut self) -> SqlResult<bool> {
         let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(false)? else {
             return Ok(false);
         };
@@ -96,7 +96,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Processes an input row of UPDATE, DELETE or MERGE. Returns whether a row was written.
-    pub(super) fn write_joined(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
+    pub(super) fn process_matched_row(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
         let mut prepared_row = self.state.write_ahead.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
         if let Some(row) = prepared_row.take_if(|row| row.is_written) {
             return self.complete_written_row(row).map(|()| true);
@@ -119,7 +119,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 None => (self.stored_row(&table, &key, value)?, None),
             };
 
-            self.note_unlocked(&key);
+            self.record_unlocked_row(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
                 let change = match new {
@@ -156,11 +156,11 @@ impl<'a> ModifyTableCall<'a, '_> {
                 ModifyOutcome::Stale(_) if !self.has_source_row() => return Ok(false),
                 ModifyOutcome::Stale(_) => break,
             };
-            self.record_unwritten(unwritten_key);
+            self.record_unwritten_row(unwritten_key);
             return Ok(false);
         }
 
-        self.write_unmatched()
+        self.process_unmatched_row()
     }
 
     /// Returns false for a target row of MERGE that no source row matches.

@@ -141,7 +141,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             }
         }
 
-        self.record_unwritten(key);
+        self.record_unwritten_row(key);
         Ok(false)
     }
 

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// A statement reads its rows in batches after this many times [`kv::Client::min_run_keys`] rows.
-const START_FACTOR: usize = 2;
+const BATCHING_THRESHOLD_FACTOR: usize = 2;
 /// The bytes of rows in a batch whose keys ascend.
 const SMALL_BATCH_BYTES: usize = 4 << 20;
 /// The bytes of rows in an unordered batch, which is larger because its runs overlap. Also for a batch that has to show
@@ -91,7 +91,7 @@ impl ModifyTableCall<'_, '_> {
     pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
         let node = self.node;
         let txn = self.session.reader.main();
-        let is_due = self.state.row_number >= (START_FACTOR * txn.client().min_run_keys()) as u64;
+        let is_due = self.state.row_number >= (BATCHING_THRESHOLD_FACTOR * txn.client().min_run_keys()) as u64;
         if is_due && self.state.is_only_write && !txn.is_speculating() && can_write_ahead(node, self.execution.plan)? {
             self.state.write_ahead = Some(Box::default());
             self.write_ahead().next_batch = self.prepare_batch();
@@ -102,7 +102,7 @@ impl ModifyTableCall<'_, '_> {
     /// Returns how many rows are read ahead for ordinary locks. Writing ahead can begin only after such a batch.
     pub(super) fn lock_batch_rows(&self) -> usize {
         let min_keys = self.session.reader.main().client().min_run_keys();
-        BATCH_ROWS.min(START_FACTOR * min_keys)
+        BATCH_ROWS.min(BATCHING_THRESHOLD_FACTOR * min_keys)
     }
 
     fn write_ahead(&mut self) -> &mut WriteAhead {

@@ -30,7 +30,7 @@ use crate::execution::{Execution, NodeRef};
 /// of these key counts, then up to the second, and so on, until an input ends early.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
-const ENTRIES_PER_ROW: usize = 8;
+const ROW_FETCH_COST_IN_INDEX_ENTRIES: usize = 8;
 /// Fewer keys than this are never read as a range.
 const MIN_RANGE_KEYS: usize = 256;
 /// The maximum number of keys in one range. The statement cannot be cancelled while they are counted.
@@ -89,7 +89,7 @@ impl SortedRowKeys {
         let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
         let is_range = self.allows_ranges
             && keys.len() >= MIN_RANGE_KEYS
-            && are_dense(first, last, keys.len())
+            && are_keys_dense(first, last, keys.len())
             && keys.iter().all(|key| key.len() == first.len());
         if !is_range {
             self.range_keys = None;
@@ -98,12 +98,12 @@ impl SortedRowKeys {
 
         // The keys lie close together. Extend the range over further keys for as long as it stays dense.
         let mut last = last.to_vec();
-        let mut numbers = VecDeque::from_iter(keys.iter().map(|key| last_number(key)));
+        let mut numbers = VecDeque::from_iter(keys.iter().map(|key| key_suffix_u32(key)));
         while numbers.len() < MAX_RANGE_KEYS
-            && let Some(key) = self.next_key.as_ref().filter(|key| are_dense(first, key, numbers.len() + 1))
+            && let Some(key) = self.next_key.as_ref().filter(|key| are_keys_dense(first, key, numbers.len() + 1))
         {
             last.clone_from(key);
-            numbers.push_back(last_number(key));
+            numbers.push_back(key_suffix_u32(key));
             self.advance()?;
         }
 
@@ -118,7 +118,7 @@ impl SortedRowKeys {
             return false;
         }
 
-        let number = last_number(key);
+        let number = key_suffix_u32(key);
         // The rows arrive in key order, so lower numbers are not needed again.
         while numbers.pop_front_if(|set_number| *set_number < number).is_some() {}
         numbers.front() == Some(&number)
@@ -141,16 +141,16 @@ impl SortedRowKeys {
 }
 
 /// Returns the last four bytes of a key as a number.
-fn last_number(key: &[u8]) -> u32 {
+fn key_suffix_u32(key: &[u8]) -> u32 {
     key.last_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }
 
-/// Returns whether `count` keys from `first` to `last` differ only in their [`last_number`], and leave few gaps.
-fn are_dense(first: &[u8], last: &[u8], count: usize) -> bool {
+/// Returns whether `count` keys from `first` to `last` differ only in their [`key_suffix_u32`], and leave few gaps.
+fn are_keys_dense(first: &[u8], last: &[u8], count: usize) -> bool {
     let prefix_len = first.len().saturating_sub(size_of::<u32>());
     first.len() == last.len()
         && first[..prefix_len] == last[..prefix_len]
-        && last_number(last).abs_diff(last_number(first)) as usize <= KeySet::MAX_ROWS_PER_KEY * count
+        && key_suffix_u32(last).abs_diff(key_suffix_u32(first)) as usize <= KeySet::MAX_ROWS_PER_KEY * count
 }
 
 /// Counts one scan of each index used, for the statistics views.
@@ -190,7 +190,7 @@ fn visit_row_keys(
             visit_index(node, Some(&**index), spans.clone(), Some(area), execution, sink)
         }
         KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
-        KeySpans::AtLeast(count, part) => visit_repeated(node, *count, part, execution, sink),
+        KeySpans::AtLeast(count, part) => visit_repeated_keys(node, *count, part, execution, sink),
         KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
             Some(keys) => try_all(keys, |key| sink(&key)),
@@ -211,7 +211,7 @@ fn try_all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Sql
 }
 
 /// Passes the row keys that occur at least `count` times in `part` to `sink`.
-fn visit_repeated(
+fn visit_repeated_keys(
     node: NodeRef<Scan>,
     count: usize,
     part: &KeySpans,
@@ -358,8 +358,8 @@ fn intersect(
 
             // Another search is read only as long as that is cheaper than fetching the rows that it could rule out.
             for other_part in parts[index + 1..].iter().chain(&parts[..index]) {
-                if keys.len() > ENTRIES_PER_ROW {
-                    let max_entries = FIRST_BATCH_ROWS.max(keys.len() * ENTRIES_PER_ROW);
+                if keys.len() > ROW_FETCH_COST_IN_INDEX_ENTRIES {
+                    let max_entries = FIRST_BATCH_ROWS.max(keys.len() * ROW_FETCH_COST_IN_INDEX_ENTRIES);
                     keys = read_keys(other_part, max_entries, Some(&keys))?.unwrap_or(keys);
                 }
             }

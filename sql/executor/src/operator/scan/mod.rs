@@ -51,14 +51,14 @@ pub(super) struct ScanState {
     prefetched_cursors: VecDeque<IndexCursor>,
     /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
     /// new batch, and first clears the queue.
-    is_queue_used: bool,
+    is_prefetch_queue_used: bool,
     outer_values: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
     row_keys: Option<Box<SortedRowKeys>>,
     /// For a scan of a vector index: the search that supplies the keys for `cursor`.
-    nearest: Option<Box<VectorSearch>>,
+    vector_search: Option<Box<VectorSearch>>,
     /// For a scan of a spatial index by distance: the search that supplies the rows for `cursor`.
-    neighbours: Option<Box<NeighbourSearch>>,
+    neighbour_search: Option<Box<NeighbourSearch>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
@@ -118,7 +118,7 @@ impl Operator for ScanState {
                 }
                 Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.is_sampled(key)) => {}
                 Step::Row(key, value) => {
-                    if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) {
+                    if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) {
                         execution.set(scan.distance.column, nearest.distance_of(key));
                     }
                     if let Some(output) = &mut self.output
@@ -130,14 +130,14 @@ impl Operator for ScanState {
                 }
                 Step::Pending => self.fetch_batch(node, execution)?,
                 // The cursor has ended. A search by distance or a key set may supply another.
-                Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) => {
+                Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) => {
                     let needs_rows = !self.output.as_ref().is_some_and(ScanProjection::reads_only_key);
                     let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
                         return Ok(false);
                     };
                     self.cursor = cursor;
                 }
-                Step::End if let (Some(search), Access::Nearest(scan)) = (&mut self.neighbours, &node.access) => {
+                Step::End if let (Some(search), Access::Nearest(scan)) = (&mut self.neighbour_search, &node.access) => {
                     let Some(cursor) = search.next_cursor(node, scan, execution)? else { return Ok(false) };
                     self.cursor = cursor;
                 }
@@ -162,7 +162,7 @@ impl Operator for ScanState {
             return;
         }
 
-        if std::mem::take(&mut self.is_queue_used) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS {
+        if std::mem::take(&mut self.is_prefetch_queue_used) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS {
             self.prefetch_hints.clear();
             self.prefetched_cursors.clear();
         }
@@ -223,11 +223,11 @@ impl ScanState {
         match scan.definition {
             NearestIndex::Vector(index) => {
                 let search = VectorSearch::new(&node, scan, index, demand, batch_rows, execution)?;
-                self.nearest = Some(Box::new(search));
+                self.vector_search = Some(Box::new(search));
             }
             NearestIndex::Spatial(key_position, key) => {
                 let search = NeighbourSearch::new(node, scan, (key_position, key), batch_rows, execution)?;
-                self.neighbours = Some(Box::new(search));
+                self.neighbour_search = Some(Box::new(search));
             }
         }
         Ok(IndexCursor::default())
@@ -277,7 +277,7 @@ impl ScanState {
         if self.prefetch_hints.is_empty() {
             return None;
         }
-        self.is_queue_used = true;
+        self.is_prefetch_queue_used = true;
 
         self.outer_values.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values);
@@ -379,11 +379,11 @@ fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {
 /// Returns how many rows a scan fetches in its first storage request. If a filter may reject some, it fetches a few
 /// more than are wanted, which is cheaper than a second request.
 fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
-    const SPARE_ROWS: u64 = 3;
+    const EXTRA_FIRST_BATCH_ROWS: u64 = 3;
     let rows = match demand.rows() {
         None => return FIRST_BATCH_ROWS,
         Some(rows) if node.filter.is_empty() => rows,
-        Some(rows) => rows.saturating_add(rows / 4 + SPARE_ROWS),
+        Some(rows) => rows.saturating_add(rows / 4 + EXTRA_FIRST_BATCH_ROWS),
     };
     rows.min(kv::SHORT_SCAN_ROWS) as usize
 }

@@ -30,17 +30,17 @@ use super::txn_of;
 use crate::execution::{Demand, Execution, NodeRef};
 
 /// The factor by which each round asks for more entries than the one before.
-const GROWTH: usize = 4;
+const ROUND_GROWTH_FACTOR: usize = 4;
 /// The maximum number of entries that a round asks for. Beyond that, sorting all entries is about as fast.
-const MAX_COUNT: usize = 4096;
+const MAX_CANDIDATES: usize = 4096;
 /// The breadth of a search that compares all nodes of a graph.
-const EXHAUSTIVE: u32 = u32::MAX;
+const EXHAUSTIVE_SEARCH_BREADTH: u32 = u32::MAX;
 /// The size of a store's response, in bytes. A round's entries must fit into one.
 const PAGE_BYTES: u64 = 4 << 20;
 /// The maximum number of regions that are searched at the same time.
 const PARALLEL_REGIONS: usize = 16;
 /// The maximum number of sorted row keys passed to one cursor.
-const CURSOR_KEYS: usize = 1024;
+const MAX_KEYS_PER_CURSOR: usize = 1024;
 
 /// A distance as an integer with the order of ORDER BY: numbers, then NaN, then NULL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ pub(super) struct Distance(pub(super) u64);
 impl Distance {
     const NAN: Distance = Distance(u64::MAX - 1);
     pub(super) const NULL: Distance = Distance(u64::MAX);
-    const SIGN: u64 = 1 << 63;
+    const SIGN_BIT: u64 = 1 << 63;
 
     pub(super) fn from_f64(number: f64) -> Self {
         if number.is_nan() {
@@ -57,15 +57,15 @@ impl Distance {
         }
         // Inverting a negative number, and setting the sign bit of any other, makes the bits sort like the numbers.
         let bits = number.to_bits();
-        if number.is_sign_negative() { Distance(!bits) } else { Distance(bits | Distance::SIGN) }
+        if number.is_sign_negative() { Distance(!bits) } else { Distance(bits | Distance::SIGN_BIT) }
     }
 
     fn value(self) -> Value {
         match self {
             Distance::NULL => Value::Null,
             Distance::NAN => Value::Float8(f64::NAN),
-            Distance(bits) if bits < Distance::SIGN => Value::Float8(f64::from_bits(!bits)),
-            Distance(bits) => Value::Float8(f64::from_bits(bits ^ Distance::SIGN)),
+            Distance(bits) if bits < Distance::SIGN_BIT => Value::Float8(f64::from_bits(!bits)),
+            Distance(bits) => Value::Float8(f64::from_bits(bits ^ Distance::SIGN_BIT)),
         }
     }
 }
@@ -168,7 +168,7 @@ impl VectorSearch {
                 Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort_remaining_rows(node, scan, execution)?)),
                 Phase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
-                    let max_keys = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
+                    let max_keys = if self.corrections.is_empty() { MAX_KEYS_PER_CURSOR } else { 1 };
                     while self.batch.len() < max_keys {
                         let record = sorter.read()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
                         let Some(((distance, key), row)) = record else { break };
@@ -193,7 +193,7 @@ impl VectorSearch {
         }
 
         let batch_rows = self.batch_rows;
-        self.batch_rows = CURSOR_KEYS.min(batch_rows * GROWTH);
+        self.batch_rows = MAX_KEYS_PER_CURSOR.min(batch_rows * ROUND_GROWTH_FACTOR);
         Ok(Some(IndexCursor::of_keys(keys, batch_rows)))
     }
 
@@ -220,7 +220,7 @@ impl VectorSearch {
         // Sorting comes next, unless this round finds a reason for another search or for the end.
         self.phase = Phase::Sort;
         let query = self.query.clone().unwrap_or_default();
-        if count > MAX_COUNT || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
+        if count > MAX_CANDIDATES || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
             return Ok(());
         }
 
@@ -244,10 +244,13 @@ impl VectorSearch {
         if count_within_bounds < nearest_entries.len() {
             // The round has passed the bound. One exhaustive search makes sure that no row within it is missed.
             nearest_entries.truncate(count_within_bounds);
-            self.phase =
-                if breadth == EXHAUSTIVE { Phase::Ended } else { Phase::Search { count, breadth: EXHAUSTIVE } };
+            self.phase = if breadth == EXHAUSTIVE_SEARCH_BREADTH {
+                Phase::Ended
+            } else {
+                Phase::Search { count, breadth: EXHAUSTIVE_SEARCH_BREADTH }
+            };
         } else if count_within_bounds == count {
-            self.phase = Phase::Search { count: count * GROWTH, breadth };
+            self.phase = Phase::Search { count: count * ROUND_GROWTH_FACTOR, breadth };
         }
 
         for (distance, key) in nearest_entries {

@@ -34,19 +34,19 @@ use super::{
 use crate::execution::{Execution, NodeRef};
 
 /// The factor by which the radius grows when everything within it has been returned.
-const GROWTH: f64 = 4.0;
+const RADIUS_GROWTH_FACTOR: f64 = 4.0;
 /// The maximum number of radii. That many span the whole grid of an index's usual coordinates.
 const MAX_ROUNDS: usize = 16;
 /// The maximum size of the entries and rows that a search reads, in bytes. It bounds the memory of the queues.
-const MAX_BYTES: usize = 16 << 20;
+const MAX_READ_BYTES: usize = 16 << 20;
 /// The maximum number of runs in one request.
-const MAX_RUNS: usize = 64;
+const MAX_RUNS_PER_REQUEST: usize = 64;
 /// The maximum number of rows that the first radius is chosen for, and that one request fetches.
 const MAX_BATCH_ROWS: usize = 1024;
 /// A cell is split if it has this many entries more than the wanted rows.
-const SPLIT_ENTRIES: usize = 32;
+const CELL_SPLIT_THRESHOLD: usize = 32;
 /// A bound above all terms.
-const LAST_TERM: [u8; 16] = [u8::MAX; 16];
+const TERM_UPPER_BOUND: [u8; 16] = [u8::MAX; 16];
 
 /// A range of index entries that has not been read.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -58,10 +58,10 @@ struct Run {
 }
 
 /// Items by ascending distance.
-type Queue<T> = BinaryHeap<Reverse<(Distance, T)>>;
+type DistanceQueue<T> = BinaryHeap<Reverse<(Distance, T)>>;
 
 /// Returns the smallest distance in `queue`. An empty queue gives NULL, which sorts after every distance.
-fn least_distance_in<T: Ord>(queue: &Queue<T>) -> Distance {
+fn least_distance_in<T: Ord>(queue: &DistanceQueue<T>) -> Distance {
     queue.peek().map_or(Distance::NULL, |Reverse((distance, _))| *distance)
 }
 
@@ -75,11 +75,11 @@ pub(super) struct NeighbourSearch {
     radius: f64,
     rounds: usize,
     read_bytes: usize,
-    runs: Queue<Run>,
+    runs: DistanceQueue<Run>,
     /// The keys of rows.
-    entries: Queue<Bytes>,
+    entries: DistanceQueue<Bytes>,
     /// The keys and values of rows, by their exact distance.
-    rows: Queue<(Bytes, Bytes)>,
+    rows: DistanceQueue<(Bytes, Bytes)>,
     fetched_keys: HashSet<Bytes>,
     returned_keys: HashSet<Bytes>,
     /// The remaining rows, once the search has given up. A record's key is the distance and the row key.
@@ -102,9 +102,9 @@ impl NeighbourSearch {
             radius: 0.0,
             rounds: 0,
             read_bytes: 0,
-            runs: Queue::new(),
-            entries: Queue::new(),
-            rows: Queue::new(),
+            runs: DistanceQueue::new(),
+            entries: DistanceQueue::new(),
+            rows: DistanceQueue::new(),
             fetched_keys: HashSet::new(),
             returned_keys: HashSet::new(),
             sorter: None,
@@ -148,14 +148,14 @@ impl NeighbourSearch {
             }
 
             // Otherwise advance the stage that may hold the nearest row.
-            if self.read_bytes > MAX_BYTES || self.rounds > MAX_ROUNDS {
+            if self.read_bytes > MAX_READ_BYTES || self.rounds > MAX_ROUNDS {
                 self.sort_remaining_rows(node, scan, &RowCorrections::default(), execution)?;
             } else if least_distance_in(&self.entries) <= least_unread {
                 self.fetch_rows(node, scan, execution)?;
             } else if least_distance_in(&self.runs) <= radius {
                 self.read_runs(node, scan, execution)?;
             } else {
-                self.begin_round(scan, self.radius * GROWTH)?;
+                self.begin_round(scan, self.radius * RADIUS_GROWTH_FACTOR)?;
             }
             execution.tick()?;
         }
@@ -168,7 +168,7 @@ impl NeighbourSearch {
         // Sample the entries on both sides of the query's own term.
         let txn = txn_of(node, execution);
         let query_term = query.own_term();
-        let after = [scan.index.term_range(self.key, &query_term, &LAST_TERM)?];
+        let after = [scan.index.term_range(self.key, &query_term, &TERM_UPPER_BOUND)?];
         let before = [scan.index.term_range(self.key, &[], &query_term)?];
         let options = |reverse: bool| SpanOptions { limit: self.batch_rows, reverse };
         let both_scans =
@@ -215,9 +215,9 @@ impl NeighbourSearch {
     /// Reads the first entries of the nearest runs within the radius.
     fn read_runs(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
         let mut runs = Vec::new();
-        let limit = self.batch_rows + SPLIT_ENTRIES;
+        let limit = self.batch_rows + CELL_SPLIT_THRESHOLD;
         let farthest = Distance::from_f64(self.radius);
-        while runs.len() < MAX_RUNS
+        while runs.len() < MAX_RUNS_PER_REQUEST
             && least_distance_in(&self.runs) <= farthest
             && let Some(Reverse(run)) = self.runs.pop()
         {
@@ -309,9 +309,9 @@ impl NeighbourSearch {
         corrections: &RowCorrections,
         execution: &mut Execution,
     ) -> SqlResult<()> {
-        self.runs = Queue::new();
-        self.entries = Queue::new();
-        self.rows = Queue::new();
+        self.runs = DistanceQueue::new();
+        self.entries = DistanceQueue::new();
+        self.rows = DistanceQueue::new();
 
         let mut sorter = Sorter::new(&execution.state.spill, None);
         let mut push = |distance: Distance, key: &[u8], row: &[u8]| {

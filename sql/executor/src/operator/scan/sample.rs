@@ -10,8 +10,8 @@ use proto::keyspace::PREFIX_LEN;
 
 use crate::execution::Execution;
 
-const INVALID_ARGUMENT: SqlState = SqlState("2202H");
-const INVALID_REPEAT: SqlState = SqlState("2202G");
+const INVALID_TABLESAMPLE_ARGUMENT: SqlState = SqlState("2202H");
+const INVALID_TABLESAMPLE_REPEAT: SqlState = SqlState("2202G");
 
 #[derive(Clone, Copy)]
 pub(super) struct Sampler {
@@ -24,21 +24,24 @@ impl Sampler {
     /// Evaluates the TABLESAMPLE arguments. Without REPEATABLE, a rescan reuses the seed of the `earlier` run.
     pub(super) fn new(sample: &TableSample, earlier: Option<Sampler>, execution: &mut Execution) -> SqlResult<Self> {
         let Value::Float4(percentage) = execution.eval(&sample.percentage)? else {
-            return Err(SqlError::new(INVALID_ARGUMENT, "TABLESAMPLE parameter cannot be null"));
+            return Err(SqlError::new(INVALID_TABLESAMPLE_ARGUMENT, "TABLESAMPLE parameter cannot be null"));
         };
 
         let seed = match (sample.seed.as_ref().map(|seed| execution.eval(seed)).transpose()?, earlier) {
             // Adding 0.0 turns -0.0 into 0.0, so that both give the same sample.
             (Some(Value::Float8(seed)), _) => (seed + 0.0).to_bits(),
             (Some(_), _) => {
-                return Err(SqlError::new(INVALID_REPEAT, "TABLESAMPLE REPEATABLE parameter cannot be null"));
+                return Err(SqlError::new(
+                    INVALID_TABLESAMPLE_REPEAT,
+                    "TABLESAMPLE REPEATABLE parameter cannot be null",
+                ));
             }
             (None, Some(earlier)) => earlier.seed,
             (None, None) => execution.state.reader.main().start_ts().0 ^ execution.backend.elapsed().as_nanos() as u64,
         };
 
         if !(0.0..=100.0).contains(&percentage) {
-            return Err(SqlError::new(INVALID_ARGUMENT, "sample percentage must be between 0 and 100"));
+            return Err(SqlError::new(INVALID_TABLESAMPLE_ARGUMENT, "sample percentage must be between 0 and 100"));
         }
         Ok(Sampler { seed, cutoff: (f64::from(percentage) / 100.0 * (1_u64 << 32) as f64).round() as u64 })
     }

@@ -19,7 +19,7 @@ use crate::routine::data_type;
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The position that stands for a system column of a trigger's row OLD or NEW.
-const SYSTEM_FIELD: usize = usize::MAX;
+const SYSTEM_COLUMN_POSITION: usize = usize::MAX;
 
 /// The variable, or the field of one, that a parameter stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,14 +38,14 @@ pub(super) struct VariableParameter {
 pub(super) struct VariableBinding {
     pub parameters: Vec<VariableParameter>,
     /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
-    shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
+    variable_row_shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
 }
 
 impl VariableBinding {
     /// Returns whether the analysed statement suits the current types of the variables.
     #[inline]
     pub(super) fn matches_variable_types(&self, call: &FunctionCall<'_, '_>) -> bool {
-        self.shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
+        self.variable_row_shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
     }
 
     /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
@@ -61,7 +61,7 @@ impl VariableBinding {
             .filter(|candidate| candidate.fields.get(*field_index).is_some_and(|field| field.name == *name));
         let (shape, field_index) = match unchanged_shape {
             Some(shape) => (shape, *field_index),
-            None if *field_index == SYSTEM_FIELD => return call.system_column(*variable, name),
+            None if *field_index == SYSTEM_COLUMN_POSITION => return call.system_column(*variable, name),
             None => call.field(*variable, name)?,
         };
 
@@ -103,8 +103,11 @@ impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
         let id = parameter.variable;
         // The analysis depends on the shape of a row that is used as a whole, so that is remembered.
         let is_row = self.call.function.program.variables[id].data_type.class != TypeClass::Scalar;
-        if is_row && parameter.field.is_none() && binding.shapes.iter().all(|(other_id, _)| *other_id != id) {
-            binding.shapes.push((id, self.call.shapes[id].clone()));
+        if is_row
+            && parameter.field.is_none()
+            && binding.variable_row_shapes.iter().all(|(other_id, _)| *other_id != id)
+        {
+            binding.variable_row_shapes.push((id, self.call.shapes[id].clone()));
         }
 
         let index = binding.parameters.iter().position(|other| *other == parameter).unwrap_or(binding.parameters.len());
@@ -198,7 +201,7 @@ impl FunctionCall<'_, '_> {
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
                 let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
                 let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
-                let field = Some((SYSTEM_FIELD, name.to_owned()));
+                let field = Some((SYSTEM_COLUMN_POSITION, name.to_owned()));
                 return Ok(VariableParameter { variable, field, oid, type_mod: -1, collation: 0 });
             }
             result => result?,

@@ -30,9 +30,9 @@ use crate::routine::{data_type, frame::CallFrame};
 /// The number of functions at which a thread's cache is emptied.
 const MAX_FUNCTIONS: usize = 1024;
 /// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
-const MAX_FORMS: usize = 128;
+const MAX_VARIANTS_PER_FUNCTION: usize = 128;
 /// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
-const MAX_CHECKED_VIEWS: usize = 32;
+const MAX_CHECKED_GENERATIONS: usize = 32;
 
 thread_local! {
     /// The forms of each function by its oid, the newest first.
@@ -158,7 +158,7 @@ impl CompiledFunction {
             }
             let forms = functions.entry(function.oid).or_default();
             forms.retain(|candidate| !is_same_variant(candidate));
-            forms.truncate(MAX_FORMS - 1);
+            forms.truncate(MAX_VARIANTS_PER_FUNCTION - 1);
             forms.insert(0, Rc::clone(&compiled));
         });
         Ok(compiled)
@@ -247,7 +247,7 @@ impl CompiledFunction {
         Ok(CompiledFunction {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),
             result_type,
-            returns_composite: data_type::is_complex(data_type::base(result_type)),
+            returns_composite: data_type::is_composite(data_type::base(result_type)),
             inputs,
             outputs,
             output_row: has_output_row.then(|| RowShape::new(oid::RECORD, fields)),
@@ -277,7 +277,7 @@ impl CompiledFunction {
 
         if is_same {
             let mut checked_generations = self.checked_generations.borrow_mut();
-            checked_generations.truncate(MAX_CHECKED_VIEWS - 1);
+            checked_generations.truncate(MAX_CHECKED_GENERATIONS - 1);
             checked_generations.push_front(generation);
         }
         is_same

@@ -222,7 +222,7 @@ fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[
         return Ok(parsed.text().to_owned());
     }
 
-    utility::with_values(frame, parsed, |analyzer, node| {
+    utility::inline_parameter_values(frame, parsed, |analyzer, node| {
         let mut query = analyzer.with_parameters(parameters_for(values)).statement(node)?;
         let mut reads_transition = false;
         tree::each_relation(&mut query, &mut |relation| {
@@ -304,7 +304,7 @@ impl FunctionCall<'_, '_> {
     pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
         let parsed = with_statement(sql, |parsed| {
             let binder = Binder::new(self, sql.scope);
-            let text = utility::with_values(self.frame, parsed, |analyzer, node| {
+            let text = utility::inline_parameter_values(self.frame, parsed, |analyzer, node| {
                 let query = analyzer.with_variables(&binder).statement(node)?;
                 Ok((query, binder.binding.borrow().arguments(self)?))
             })?;

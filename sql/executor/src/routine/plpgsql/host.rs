@@ -201,7 +201,7 @@ impl Host for FunctionCall<'_, '_> {
         if self.frame.runtime().call_scope().is_atomic {
             return Err(invalid_termination());
         }
-        if self.writing_loops > 0 {
+        if self.data_modifying_loop_count > 0 {
             let message = "cannot perform transaction commands inside a cursor loop that is not read-only";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }

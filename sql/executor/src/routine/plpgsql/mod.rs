@@ -59,7 +59,7 @@ struct FunctionCall<'a, 'b> {
     shapes: Vec<Option<Rc<RowShape>>>,
     results: CallResult,
     /// The number of running FOR loops over a statement that writes.
-    writing_loops: usize,
+    data_modifying_loop_count: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
     last_fetched_statement: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
     /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
@@ -77,7 +77,7 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
             values,
             shapes,
             results,
-            writing_loops: 0,
+            data_modifying_loop_count: 0,
             last_fetched_statement: None,
             system_columns: &[],
         }

@@ -42,7 +42,7 @@ pub(super) type DeclaredTypes = Vec<(TypeName, Option<Type>)>;
 fn variable_type(type_oid: u32, modifier: i32) -> Type {
     let class = match type_oid {
         oid::RECORD => TypeClass::Record,
-        _ if data_type::is_complex(data_type::base(type_oid)) => TypeClass::Composite,
+        _ if data_type::is_composite(data_type::base(type_oid)) => TypeClass::Composite,
         _ => TypeClass::Scalar,
     };
     Type { oid: type_oid, modifier, class, collation: 0 }

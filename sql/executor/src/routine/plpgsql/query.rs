@@ -39,11 +39,11 @@ use crate::routine::{
 };
 
 /// The most analysed forms of one statement that are kept: for other users, search paths or types of records.
-const MAX_FORMS: usize = 4;
+const MAX_VARIANTS_PER_STATEMENT: usize = 4;
 /// `pg_proc.oid` of `array_append`.
-const ARRAY_APPEND: u32 = 378;
+const ARRAY_APPEND_OID: u32 = 378;
 /// The types whose input and output look up an object of the catalog.
-const OBJECT_TYPES: [u32; 9] = [
+const OBJECT_ID_TYPES: [u32; 9] = [
     oid::REGCONFIG,
     oid::REGDICTIONARY,
     oid::REGCLASS,
@@ -243,7 +243,7 @@ impl BoundQuery {
 /// If `expr` appends an element to the array in a variable, returns that variable and the element.
 fn as_array_append(expr: &Expr) -> Option<(VariableId, Scalar)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
-    if overrides::original_oid(call.oid) != ARRAY_APPEND {
+    if overrides::original_oid(call.oid) != ARRAY_APPEND_OID {
         return None;
     }
 
@@ -292,7 +292,7 @@ impl Environment for ExpressionInputs<'_, '_> {
 }
 
 /// Returns the string constant that is the whole select list of a query without other clauses.
-fn only_literal(parsed: &ParsedStatement) -> Option<String> {
+fn sole_string_literal(parsed: &ParsedStatement) -> Option<String> {
     let Node::SelectStmt(select) = parsed.node() else { return None };
     let [Some(Node::ResTarget(target))] = &select.targetList[..] else { return None };
     let Some(Node::A_Const(constant)) = &target.val else { return None };
@@ -302,7 +302,7 @@ fn only_literal(parsed: &ParsedStatement) -> Option<String> {
 /// Returns whether the input and the output of a type look up an object of the catalog.
 pub(super) fn is_object_id_type(type_oid: u32) -> bool {
     let base_oid = data_type::base(type_oid);
-    OBJECT_TYPES.contains(&base_oid) || OBJECT_TYPES.contains(&data_type::base(data_type::element(base_oid)))
+    OBJECT_ID_TYPES.contains(&base_oid) || OBJECT_ID_TYPES.contains(&data_type::base(data_type::element(base_oid)))
 }
 
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
@@ -469,7 +469,7 @@ impl FunctionCall<'_, '_> {
         };
 
         bound.checked_generation.set(frame.generation());
-        forms.truncate(MAX_FORMS - 1);
+        forms.truncate(MAX_VARIANTS_PER_STATEMENT - 1);
         forms.insert(0, Rc::clone(&bound));
         slot.replace(forms);
         Ok(Some(bound))
@@ -488,7 +488,8 @@ impl FunctionCall<'_, '_> {
         let query = AnalysedQuery::new(self.frame, parsed, analyzer, false)?;
         let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
 
-        let literal = only_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
+        let literal =
+            sole_string_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
         Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
     }
 

@@ -21,53 +21,53 @@ use crate::routine::{data_type, frame::CallFrame};
 
 /// The bytes of a set that are kept as values. The rest goes to a store that can spill to disk. It is PostgreSQL's
 /// default `work_mem`.
-const MAX_KEPT_BYTES: usize = 4 << 20;
+const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 /// The values that a call has returned.
 #[derive(Default)]
 pub(in crate::routine) struct ResultSet {
-    buffered: VecDeque<Value>,
+    buffered_values: VecDeque<Value>,
     bytes: usize,
-    /// The values behind `buffered`. `None` without a session, and for a function that returns no set.
-    rest: Option<Box<dyn ValueStore>>,
+    /// The values behind `buffered_values`. `None` without a session, and for a function that returns no set.
+    overflow_store: Option<Box<dyn ValueStore>>,
 }
 
 impl ResultSet {
     /// Creates a set whose values can spill to disk, if there is a session.
     fn with_spill(frame: &CallFrame<'_>) -> Self {
-        ResultSet { rest: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
+        ResultSet { overflow_store: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
     }
 
     #[inline]
     fn push(&mut self, value: Value) -> Result<()> {
-        match &mut self.rest {
-            Some(rest) if self.bytes > MAX_KEPT_BYTES => return rest.push(&value),
+        match &mut self.overflow_store {
+            Some(rest) if self.bytes > MAX_BUFFERED_BYTES => return rest.push(&value),
             Some(_) => self.bytes += size_of::<Value>() + value_bytes(&value),
             None => {}
         }
-        self.buffered.push_back(value);
+        self.buffered_values.push_back(value);
         Ok(())
     }
 
     fn pop(&mut self) -> Result<Option<Value>> {
-        match (self.buffered.pop_front(), &mut self.rest) {
+        match (self.buffered_values.pop_front(), &mut self.overflow_store) {
             (None, Some(rest)) => rest.pop(),
             (value, _) => Ok(value),
         }
     }
 
     pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
-        match self.rest {
+        match self.overflow_store {
             Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
-            None => Ok(self.buffered.into()),
+            None => Ok(self.buffered_values.into()),
         }
     }
 }
 
 impl ValueStream for ResultSet {
     fn next(&mut self, max_values: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
-        if self.buffered.len() >= max_values {
-            return Ok(self.buffered.drain(..max_values).collect());
+        if self.buffered_values.len() >= max_values {
+            return Ok(self.buffered_values.drain(..max_values).collect());
         }
         std::iter::from_fn(|| self.pop().transpose()).take(max_values).collect()
     }

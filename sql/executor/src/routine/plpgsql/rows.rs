@@ -21,12 +21,12 @@ use super::{
 use crate::routine::{frame::CallFrame, utility::parse_one};
 
 /// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
-const FIRST_BATCH: u64 = 10;
+const FIRST_BATCH_ROWS: u64 = 10;
 /// PostgreSQL's size of the later batches.
-const VISIBLE_BATCH: u64 = 50;
+const LATER_BATCH_ROWS: u64 = 50;
 /// The sizes of the first and of the later batches of a query that has no visible effects. Each ends where one of
 /// PostgreSQL's does.
-const LARGE_BATCHES: [u64; 2] = [FIRST_BATCH + VISIBLE_BATCH, 10 * VISIBLE_BATCH];
+const LARGE_BATCH_ROWS: [u64; 2] = [FIRST_BATCH_ROWS + LATER_BATCH_ROWS, 10 * LATER_BATCH_ROWS];
 
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
@@ -43,7 +43,7 @@ pub(super) struct LoopRows {
     /// The sizes of the next batch and of all later ones.
     batch_sizes: [u64; 2],
     /// Whether PostgreSQL would read the rows one by one.
-    reads_singly: bool,
+    reads_row_by_row: bool,
     /// The error to raise at the end of `batch`.
     error: Option<Error>,
     has_started: bool,
@@ -61,7 +61,7 @@ impl LoopRows {
             cursor,
             has_more: true,
             batch_sizes: [1, 1],
-            reads_singly: true,
+            reads_row_by_row: true,
             error: None,
             has_started: false,
             writes: false,
@@ -75,7 +75,7 @@ impl LoopRows {
         if let Some(cursor) = &self.cursor
             && self.has_more
         {
-            let defers_errors = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
+            let defers_errors = self.reads_row_by_row || self.batch_sizes[0] > LATER_BATCH_ROWS;
             self.rows_before_batch += self.batch.count;
             self.batch.count = 0;
             self.batch_position = 0;
@@ -83,7 +83,7 @@ impl LoopRows {
             match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
                 Err(error) if defers_errors && is_about_row(error.state().as_str()) => {
                     // PostgreSQL loses the whole batch with the failing row, so the loop must not see its other rows.
-                    if !self.reads_singly {
+                    if !self.reads_row_by_row {
                         self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
                             .saturating_sub(self.rows_before_batch);
                     }
@@ -104,7 +104,7 @@ impl LoopRows {
 
 /// Returns how many of a loop's first `rows` rows lie in batches that PostgreSQL would have read completely.
 fn rows_in_whole_batches(rows: u64) -> u64 {
-    rows.checked_sub(FIRST_BATCH).map_or(0, |later| rows - later % VISIBLE_BATCH)
+    rows.checked_sub(FIRST_BATCH_ROWS).map_or(0, |later| rows - later % LATER_BATCH_ROWS)
 }
 
 /// Returns a query that yields the given rows.
@@ -150,20 +150,20 @@ impl FunctionCall<'_, '_> {
             frame.refresh()?;
 
             // Where COMMIT is possible, PostgreSQL reads one row at a time.
-            let reads_singly = !runtime.call_scope().is_atomic;
+            let reads_row_by_row = !runtime.call_scope().is_atomic;
             let batch_sizes = if !query.has_effects {
-                LARGE_BATCHES
-            } else if reads_singly {
+                LARGE_BATCH_ROWS
+            } else if reads_row_by_row {
                 [1, 1]
             } else {
-                [FIRST_BATCH, VISIBLE_BATCH]
+                [FIRST_BATCH_ROWS, LATER_BATCH_ROWS]
             };
-            LoopRows { batch_sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+            LoopRows { batch_sizes, reads_row_by_row, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
             LoopRows::new(shape, with_sql_context(mode, text, || source.collect(frame))?, None)
         };
 
-        self.writing_loops += usize::from(writes);
+        self.data_modifying_loop_count += usize::from(writes);
         Ok(LoopRows { writes, ..rows })
     }
 
@@ -198,7 +198,7 @@ impl FunctionCall<'_, '_> {
     }
 
     pub(super) fn end_loop(&mut self, rows: LoopRows) {
-        self.writing_loops -= usize::from(rows.writes);
+        self.data_modifying_loop_count -= usize::from(rows.writes);
         if let (Some(name), Ok(session)) = (rows.cursor, self.frame.session()) {
             session.pin_cursor(&name, false);
             // An error may have closed the cursor already.

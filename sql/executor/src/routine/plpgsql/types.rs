@@ -196,7 +196,7 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
             return Ok(RowShape::new(oid::RECORD, shape.fields.clone()).make_row(row.values));
         }
         // A row of another type is cast field by field, and then to the domain, if there is one.
-        Value::Record(row) if data_type::is_complex(base) && data_type::base(from) != base => {
+        Value::Record(row) if data_type::is_composite(base) && data_type::base(from) != base => {
             let row = RowShape::of_type(frame, base)?.cast_row(frame, TypedValue::fields(*row))?;
             return cast(frame, TypedValue::new(row, base), to, type_mod);
         }

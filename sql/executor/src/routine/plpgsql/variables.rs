@@ -327,7 +327,7 @@ impl FunctionCall<'_, '_> {
                 let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
                 let shape = match shape {
                     Some(shape) => shape,
-                    None if data_type::is_complex(base) => RowShape::of_type(self.frame, base)?,
+                    None if data_type::is_composite(base) => RowShape::of_type(self.frame, base)?,
                     None => {
                         return Err(type_mismatch_error(refuse(&format!(
                             "type {} is not composite",
@@ -480,16 +480,16 @@ impl FunctionCall<'_, '_> {
 
     /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
     fn check_multi_assignment(&self, columns: usize, targets: usize) -> Result<()> {
-        const CHECK: &str = "strict_multi_assignment";
+        const EXTRA_CHECK_NAME: &str = "strict_multi_assignment";
         if columns == targets {
             return Ok(());
         }
-        let Some(check) = self.extra_check(CHECK) else { return Ok(()) };
+        let Some(check) = self.extra_check(EXTRA_CHECK_NAME) else { return Ok(()) };
 
         let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
         let message = "number of source and target fields in assignment does not match";
         let report = Report::new(SqlState::DATATYPE_MISMATCH.as_str(), message)
-            .with(Item::Detail, format!("{CHECK} check of {setting} is active."))
+            .with(Item::Detail, format!("{EXTRA_CHECK_NAME} check of {setting} is active."))
             .with(Item::Hint, "Make sure the query returns the exact list of columns.");
         if check == ExtraCheck::Error {
             return Err(report_to_error(report));

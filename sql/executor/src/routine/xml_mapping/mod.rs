@@ -15,10 +15,11 @@ use pg::{
 use super::frame::{CallFrame, command_name};
 
 /// The condition on the schemas `n` that belong to a database's document.
-const VISIBLE_SCHEMA: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb') \
+const VISIBLE_SCHEMA_CONDITION: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb') \
                               AND pg_catalog.has_schema_privilege(n.oid, 'USAGE')";
 /// The condition on the relations `c` that belong to a schema's document.
-const VISIBLE_TABLE: &str = "c.relkind IN ('r', 'm', 'v') AND pg_catalog.has_table_privilege(c.oid, 'SELECT')";
+const VISIBLE_TABLE_CONDITION: &str =
+    "c.relkind IN ('r', 'm', 'v') AND pg_catalog.has_table_privilege(c.oid, 'SELECT')";
 
 /// A table or a view.
 struct Relation {
@@ -180,11 +181,12 @@ impl XmlMapping<'_, '_> {
         if usage.concat().first() != Some(&Value::Bool(true)) {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}")));
         }
-        self.relations(&format!("n.nspname = {literal} AND {VISIBLE_TABLE}"))
+        self.relations(&format!("n.nspname = {literal} AND {VISIBLE_TABLE_CONDITION}"))
     }
 
     fn schemas(&self) -> Result<Vec<String>> {
-        let query = format!("SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE {VISIBLE_SCHEMA} ORDER BY 1");
+        let query =
+            format!("SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE {VISIBLE_SCHEMA_CONDITION} ORDER BY 1");
         Ok(self.select(&query)?.iter().map(|row| text_at(row, 0)).collect())
     }
 

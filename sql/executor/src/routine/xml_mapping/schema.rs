@@ -4,19 +4,19 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use pg::{Column, Error, Result, Value, oid, xml_name};
 
-use super::{Relation, VISIBLE_SCHEMA, VISIBLE_TABLE, XmlMapping, element_name, oid_at, text_at};
+use super::{Relation, VISIBLE_SCHEMA_CONDITION, VISIBLE_TABLE_CONDITION, XmlMapping, element_name, oid_at, text_at};
 
 const DATE_PATTERN: &str = r"\p{Nd}{4}-\p{Nd}{2}-\p{Nd}{2}";
 const TIME_PATTERN: &str = r"\p{Nd}{2}:\p{Nd}{2}:\p{Nd}{2}(.\p{Nd}+)?";
 const ZONE_PATTERN: &str = r"(\+|-)\p{Nd}{2}:\p{Nd}{2}";
 /// The definition that stands for the type `xml`.
-const ANY_CONTENT: &str = "<xsd:complexType mixed=\"true\">\n  <xsd:sequence>\n    <xsd:any name=\"element\" \
+const ANY_CONTENT_XSD: &str = "<xsd:complexType mixed=\"true\">\n  <xsd:sequence>\n    <xsd:any name=\"element\" \
                            minOccurs=\"0\" maxOccurs=\"unbounded\" processContents=\"skip\"/>\n  </xsd:sequence>\n\
                            </xsd:complexType>\n";
 /// The attributes of an element that may occur any number of times.
-const REPEATED: &str = " minOccurs=\"0\" maxOccurs=\"unbounded\"";
+const UNBOUNDED_OCCURS_ATTRIBUTES: &str = " minOccurs=\"0\" maxOccurs=\"unbounded\"";
 /// The bytes that the type modifiers of character types and of `numeric` add.
-const LENGTH_HEADER: i32 = 4;
+const VARHDRSZ: i32 = 4;
 
 /// A row of `pg_type`.
 struct SqlType {
@@ -51,7 +51,7 @@ pub(super) fn schema_xsd(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Rel
     let mut writer = SchemaWriter::new(mapping, &columns)?;
 
     let (group, kind, occurs) =
-        if mapping.is_forest { ("sequence", "RowType", REPEATED) } else { ("all", "TableType", "") };
+        if mapping.is_forest { ("sequence", "RowType", UNBOUNDED_OCCURS_ATTRIBUTES) } else { ("all", "TableType", "") };
     let member =
         |table: &Relation| element_declaration(&table.name, &type_name(mapping, kind, &[name, &table.name]), occurs);
     let schema_type = type_name(mapping, "SchemaType", &[name]);
@@ -61,7 +61,7 @@ pub(super) fn schema_xsd(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Rel
 
 /// Describes the session's database.
 pub(super) fn database_xsd(mapping: &XmlMapping<'_, '_>) -> Result<String> {
-    let tables = mapping.relations(&format!("{VISIBLE_SCHEMA} AND {VISIBLE_TABLE}"))?;
+    let tables = mapping.relations(&format!("{VISIBLE_SCHEMA_CONDITION} AND {VISIBLE_TABLE_CONDITION}"))?;
     let mut tables = Vec::from_iter(tables.iter().map(|table| table.oid));
     tables.sort_unstable();
     let mut writer = SchemaWriter::new(mapping, &columns_of(mapping, &tables)?)?;
@@ -160,7 +160,7 @@ impl<'m> SchemaWriter<'m> {
 
     /// Returns the XML name of an SQL type.
     fn name_of(&self, type_oid: u32, modifier: i32) -> Result<String> {
-        let length = modifier - LENGTH_HEADER;
+        let length = modifier - VARHDRSZ;
         let (name, parameters) = match type_oid {
             oid::BPCHAR => ("CHAR", vec![length]),
             oid::VARCHAR => ("VARCHAR", vec![length]),
@@ -194,7 +194,7 @@ impl<'m> SchemaWriter<'m> {
 
     fn write_simple_type(&mut self, type_oid: u32) -> Result<()> {
         if type_oid == oid::XML {
-            _ = writeln!(self.out, "{ANY_CONTENT}");
+            _ = writeln!(self.out, "{ANY_CONTENT_XSD}");
             return Ok(());
         }
 
@@ -236,7 +236,11 @@ impl<'m> SchemaWriter<'m> {
         if mapping.is_forest {
             return Ok(self.finish(name.unwrap_or("row"), &row_type));
         }
-        self.write_complex_type(&table_type, "sequence", [element_declaration("row", &row_type, REPEATED)]);
+        self.write_complex_type(
+            &table_type,
+            "sequence",
+            [element_declaration("row", &row_type, UNBOUNDED_OCCURS_ATTRIBUTES)],
+        );
         Ok(self.finish(name.unwrap_or("table"), &table_type))
     }
 
