@@ -322,7 +322,7 @@ mod tests {
         let fence = fence();
         fence.enter(&[(99, Mode::AccessShare)], false, 5, || 5);
         let strong = Modes::of([Mode::AccessExclusive]);
-        fence.barriers.set(100, Holder { session: OTHER, turn: 1, modes: strong });
+        fence.barriers.set(100, Holder { session: OTHER, change_seq: 1, modes: strong });
 
         let both = [(101, Mode::AccessShare), (100, Mode::AccessShare)];
         assert_eq!(fence.enter(&both, false, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));

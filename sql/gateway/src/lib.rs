@@ -539,7 +539,7 @@ impl Gateway {
     async fn on_lock_announced(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
-        let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
+        let holder = Holder { session, change_seq: call.change_seq, modes: Modes::from_bits(call.modes as u8) };
 
         let gateway_id = self.id();
         // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
@@ -570,7 +570,8 @@ impl kv::GatewayService for Gateway {
             Some(Body::HandBack(back)) => {
                 if let Some(catalog) = self.catalog.get() {
                     let session = SessionId { gateway: back.gateway_id, pid: back.pid };
-                    let holder = Holder { session, turn: back.turn, modes: Modes::from_bits(back.modes as u8) };
+                    let holder =
+                        Holder { session, change_seq: back.change_seq, modes: Modes::from_bits(back.modes as u8) };
                     catalog.barriers().set(back.table, holder);
                 }
                 GatewayResponse::default()

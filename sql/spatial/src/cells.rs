@@ -206,10 +206,11 @@ impl Cell {
         if self.space == CoordinateSpace::Plane {
             return true;
         }
-        let own = self.bounds();
-        let farthest = Bounds::at(std::array::from_fn(|axis| own.min[axis].abs().max(own.max[axis].abs())));
+        let cell_bounds = self.bounds();
+        let farthest =
+            Bounds::at(std::array::from_fn(|axis| cell_bounds.min[axis].abs().max(cell_bounds.max[axis].abs())));
         let from_centre = |bounds: Bounds| bounds.distance(Bounds::default(), 3);
-        from_centre(own) <= 1.0 + ROUNDING && from_centre(farthest) >= 1.0 - ROUNDING
+        from_centre(cell_bounds) <= 1.0 + ROUNDING && from_centre(farthest) >= 1.0 - ROUNDING
     }
 
     /// Returns a lower bound of the distance between a point of this cell and one of the box. On the sphere, it is the

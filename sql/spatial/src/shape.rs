@@ -328,7 +328,8 @@ impl Geometry {
     /// Adds and removes axes. A new axis has the coordinate of `fill` everywhere.
     pub fn with_axes(mut self, axes: Axes, fill: Position) -> Self {
         let old = std::mem::replace(&mut self.axes, axes);
-        let choose = |had: bool, has: bool, own: f64, fill: f64| [0.0, if had { own } else { fill }][usize::from(has)];
+        let choose =
+            |had: bool, has: bool, value: f64, fill: f64| [0.0, if had { value } else { fill }][usize::from(has)];
         self.shape.each_position(|at| {
             at.z = choose(old.has_z, axes.has_z, at.z, fill.z);
             at.m = choose(old.has_m, axes.has_m, at.m, fill.m);

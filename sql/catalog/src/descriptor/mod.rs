@@ -499,8 +499,8 @@ impl TableDescriptor {
     /// deferrable is preferred.
     pub fn temporal_key_over(&self, columns: &[usize]) -> Option<&ExpressionIndex> {
         let is_over = |index: &&ExpressionIndex| {
-            let own = self.key_columns(index);
-            own.len() == columns.len() && own.last() == columns.last() && own.iter().all(|at| columns.contains(at))
+            let keys = self.key_columns(index);
+            keys.len() == columns.len() && keys.last() == columns.last() && keys.iter().all(|at| columns.contains(at))
         };
         self.temporal_keys().filter(is_over).min_by_key(|index| index.is_deferrable())
     }

@@ -70,8 +70,8 @@ impl CatalogSnapshot {
 
     /// Returns the ids of the objects that may have rows of a class.
     pub fn objects_with(&self, class: u32) -> impl Iterator<Item = u32> {
-        let own = kinds_with(class).iter().flat_map(|kind| self.of_kind(*kind)).filter(|object| !object.is_gone());
-        own.map(|object| object.id).chain(self.extension_dictionaries(class))
+        let objects = kinds_with(class).iter().flat_map(|kind| self.of_kind(*kind)).filter(|object| !object.is_gone());
+        objects.map(|object| object.id).chain(self.extension_dictionaries(class))
     }
 
     /// Returns the functions of the extension `unaccent`, if `class` is that of the dictionary or the template that

@@ -31,12 +31,12 @@ pub struct Barriers {
 
 impl Barriers {
     /// Records the lock modes that a session holds on `table`; an empty set releases its lock. An outdated update, one
-    /// whose sequence number (`turn`) is lower than the recorded one, is ignored.
+    /// whose sequence number (`change_seq`) is lower than the recorded one, is ignored.
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
         let position = holders.iter().position(|candidate| candidate.session == holder.session);
-        let is_late = position.is_some_and(|at| holders[at].turn > holder.turn);
+        let is_late = position.is_some_and(|at| holders[at].change_seq > holder.change_seq);
         if !is_late {
             if let Some(at) = position {
                 holders.swap_remove(at);
@@ -143,8 +143,8 @@ impl Barriers {
 mod tests {
     use super::*;
 
-    fn holder(pid: u32, turn: u64, modes: &[Mode]) -> Holder {
-        Holder { session: SessionId { gateway: 1, pid }, turn, modes: Modes::of(modes.iter().copied()) }
+    fn holder(pid: u32, change_seq: u64, modes: &[Mode]) -> Holder {
+        Holder { session: SessionId { gateway: 1, pid }, change_seq, modes: Modes::of(modes.iter().copied()) }
     }
 
     #[test]

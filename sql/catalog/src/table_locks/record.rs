@@ -2,7 +2,7 @@
 //! EXCLUSIVE or above). Pure logic, without I/O.
 //!
 //! ```text
-//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ turn u64 BE ‖ modes u8 } …
+//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ change_seq u64 BE ‖ modes u8 } …
 //! ```
 //!
 //! A table without holders has no record.
@@ -41,7 +41,7 @@ pub struct Holder {
     /// The session that holds the lock.
     pub session: SessionId,
     /// A sequence number that increases with each change of the session's locks, so that late messages can be ignored.
-    pub turn: u64,
+    pub change_seq: u64,
     /// The lock modes that the session holds.
     pub modes: Modes,
 }
@@ -90,7 +90,7 @@ pub fn encode(holders: &[Holder]) -> Bytes {
     for holder in holders {
         out.put_u64(holder.session.gateway);
         out.put_u32(holder.session.pid);
-        out.put_u64(holder.turn);
+        out.put_u64(holder.change_seq);
         out.put_u8(holder.modes.bits());
     }
     out.freeze()
@@ -106,7 +106,7 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     while record.has_remaining() {
         holders.push(Holder {
             session: SessionId { gateway: record.get_u64(), pid: record.get_u32() },
-            turn: record.get_u64(),
+            change_seq: record.get_u64(),
             modes: Modes::from_bits(record.get_u8()),
         });
     }
@@ -121,7 +121,7 @@ mod tests {
     fn records_and_keys_come_back() {
         let holder = |pid, mode| Holder {
             session: SessionId { gateway: 7, pid },
-            turn: 3,
+            change_seq: 3,
             modes: Modes::of([mode, Mode::Share]),
         };
         let holders = vec![holder(1, Mode::AccessExclusive), holder(2, Mode::Share)];

@@ -72,8 +72,11 @@ pub(crate) fn inherit(pending: &mut PendingDdl, parent: &Table, first: u32) -> S
 /// Fails with 0A000 if the identity of `column` would replace a default of the table `first` or of its partitions.
 fn check_no_own_default(catalog: &CatalogSnapshot, column: &ColumnDescriptor, first: u32) -> SqlResult<()> {
     for member in catalog.descendants(first) {
-        let own = &member.columns[member.place_of(&column.name)?];
-        if own.sequence.is_none() && own.default.is_some() && own.default != column.default {
+        let member_column = &member.columns[member.place_of(&column.name)?];
+        if member_column.sequence.is_none()
+            && member_column.default.is_some()
+            && member_column.default != column.default
+        {
             return Err(SqlError::unsupported("a partition with a default for an identity column of its table")
                 .with_hint("Drop the partition's default."));
         }

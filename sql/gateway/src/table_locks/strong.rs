@@ -149,7 +149,7 @@ impl TableLocks {
         }
 
         let modes = self.modes(table).with(mode);
-        let me = Holder { session: self.session_id, turn: self.state.lock().next_change_seq(), modes };
+        let me = Holder { session: self.session_id, change_seq: self.state.lock().next_change_seq(), modes };
         if !self.add_holder(table, early, me, mode, request, until).await? {
             return Ok(AttemptOutcome::Unavailable);
         }
@@ -363,7 +363,7 @@ impl TableLocks {
             gateway_id: self.session_id.gateway,
             pid: self.session_id.pid,
             modes: me.modes.bits().into(),
-            turn: me.turn,
+            change_seq: me.change_seq,
             wait_ms: poll_interval.as_millis() as u64,
         };
 
@@ -393,7 +393,7 @@ impl TableLocks {
 
     /// Makes a prepared transaction a holder of `table` beside its session, which has the same `modes` until this returns.
     pub(crate) async fn take_over(&self, table: u32, modes: Modes) -> SqlResult<()> {
-        let me = Holder { session: self.session_id, turn: self.state.lock().next_change_seq(), modes };
+        let me = Holder { session: self.session_id, change_seq: self.state.lock().next_change_seq(), modes };
         loop {
             let (txn, mut holders) = self.read_holders(table).await?;
             holders.retain(|other| other.session != me.session);
@@ -440,8 +440,8 @@ impl TableLocks {
     /// stored lock records, so this only notifies the nodes and wakes the waiting sessions.
     pub fn end_published(&self, queues: Option<DetachedRows>) {
         for table in self.split_off_locks(0) {
-            let turn = self.state.lock().next_change_seq();
-            self.downgrade_barrier(table, Holder { session: self.session_id, turn, modes: Modes::default() });
+            let change_seq = self.state.lock().next_change_seq();
+            self.downgrade_barrier(table, Holder { session: self.session_id, change_seq, modes: Modes::default() });
         }
         drop(queues);
     }
@@ -480,8 +480,8 @@ impl TableLocks {
         let this = Arc::clone(self);
         let mut downgrades = Vec::with_capacity(tables.len());
         for table in tables {
-            let turn = state.next_change_seq();
-            downgrades.push((table, Holder { session: self.session_id, turn, modes: state.modes(table) }));
+            let change_seq = state.next_change_seq();
+            downgrades.push((table, Holder { session: self.session_id, change_seq, modes: state.modes(table) }));
         }
 
         let release = async move {
@@ -541,7 +541,7 @@ impl TableLocks {
         let SessionId { gateway, pid } = holder.session;
         let modes = holder.modes.bits().into();
         let broadcast = async move {
-            let message = HandBackRequest { table, gateway_id: gateway, pid, modes, turn: holder.turn };
+            let message = HandBackRequest { table, gateway_id: gateway, pid, modes, change_seq: holder.change_seq };
             if let Err(error) = client.hand_back(message).await {
                 tracing::debug!(table, %error, "gateways were not told of a table lock's end");
             }

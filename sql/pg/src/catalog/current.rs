@@ -55,8 +55,8 @@ pub fn with_current<T>(catalog: &Arc<dyn Catalog>, work: impl FnOnce() -> T) -> 
 
 /// Returns the thread's current catalog, or else that of its session, or else one with only the built-in objects.
 pub fn current() -> Arc<dyn Catalog> {
-    let own = CURRENT.with_borrow(Clone::clone).map(|(catalog, _)| catalog);
-    own.or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
+    let thread_catalog = CURRENT.with_borrow(Clone::clone).map(|(catalog, _)| catalog);
+    thread_catalog.or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
 }
 
 fn session_catalog() -> Option<Arc<dyn Catalog>> {
@@ -85,14 +85,14 @@ pub fn publish(catalog: &Arc<dyn Catalog>, session: SessionCatalog) {
 /// Returns the first answer of the current, the session's and the published catalogs. The current catalog is asked
 /// last if types have changed since it was set, because it may be left over from an earlier statement.
 pub fn search<T>(find: impl Fn(&Arc<dyn Catalog>) -> Option<T>) -> Option<T> {
-    let own = CURRENT.with_borrow(Clone::clone);
-    let is_fresh = own.as_ref().is_some_and(|(_, generation)| *generation == type_generation());
-    let in_own = |is_due: bool| find(&own.as_ref().filter(|_| is_due)?.0);
+    let thread_catalog = CURRENT.with_borrow(Clone::clone);
+    let is_fresh = thread_catalog.as_ref().is_some_and(|(_, generation)| *generation == type_generation());
+    let in_current = |is_due: bool| find(&thread_catalog.as_ref().filter(|_| is_due)?.0);
     let in_published = || {
         let published = PUBLISHED.read().unwrap_or_else(PoisonError::into_inner).clone();
         published.iter().rev().find_map(|catalog| find(&catalog.upgrade()?))
     };
-    in_own(is_fresh).or_else(|| find(&session_catalog()?)).or_else(in_published).or_else(|| in_own(!is_fresh))
+    in_current(is_fresh).or_else(|| find(&session_catalog()?)).or_else(in_published).or_else(|| in_current(!is_fresh))
 }
 
 /// Like [`search`], for the row with this oid, which is not built in.

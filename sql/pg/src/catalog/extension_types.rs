@@ -186,11 +186,11 @@ pub(super) fn memberships(catalog: &(impl Catalog + ?Sized), operator: u32) -> V
 
 /// Returns the function that `pg_operator` lists for an operator. That is the extension's own, if it has one.
 pub fn listed_function(catalog: &dyn Catalog, operator: &Operator) -> u32 {
-    let own = owner(catalog, operator.oid).and_then(|(row, position)| {
+    let extension_function = owner(catalog, operator.oid).and_then(|(row, position)| {
         let candidates = catalog.functions_named(row.namespace, &signatures(&row).get(position)?.1);
         Some(candidates.iter().find(|function| function.input_types == [operator.left, operator.right])?.oid)
     });
-    own.unwrap_or(operator.function)
+    extension_function.unwrap_or(operator.function)
 }
 
 /// Returns the support functions that `pg_type` lists for a base type.

@@ -232,9 +232,9 @@ pub trait Catalog: Analysis + fmt::Debug + Send + Sync {
     fn memberships(&self, operator: u32) -> Vec<FamilyOperator> {
         let definitions = self.definitions(Key::Memberships(operator));
         let user = select(&definitions, |row: &FamilyOperator| row.operator == operator);
-        let own =
+        let predefined =
             builtin::memberships(operator).iter().copied().chain(super::extension_types::memberships(self, operator));
-        own.chain(user.iter().map(|row| **row)).collect()
+        predefined.chain(user.iter().map(|row| **row)).collect()
     }
 
     /// Looks up a collation.

@@ -107,14 +107,15 @@ impl Catalog for MemoryCatalog {
     }
 
     fn schema(&self, oid: u32) -> Option<Arc<Schema>> {
-        let own = self.own(oid).and_then(|definition| definition.get(oid).cloned());
-        own.or_else(|| self.base.as_ref().map_or_else(|| builtin::schema(oid), |base| base.schema(oid)))
+        let schema = self.own(oid).and_then(|definition| definition.get(oid).cloned());
+        schema.or_else(|| self.base.as_ref().map_or_else(|| builtin::schema(oid), |base| base.schema(oid)))
     }
 
     fn schema_named(&self, name: &str) -> Option<Arc<Schema>> {
-        let own =
+        let schema =
             self.definitions.iter().flat_map(|definition| definition.all::<Schema>()).find(|row| row.name == name);
-        own.cloned()
+        schema
+            .cloned()
             .or_else(|| self.base.as_ref().map_or_else(|| builtin::schema_named(name), |base| base.schema_named(name)))
     }
 

@@ -315,8 +315,8 @@ impl Query {
 
     /// Returns the expressions of the query, which is at `depth`, and of its [sources](Query::sources) at any level.
     pub fn all_exprs(&self, depth: usize) -> Vec<(&Expr, usize)> {
-        let own = self.exprs().into_iter().map(|expr| (expr, depth));
-        own.chain(self.sources().flat_map(|source| source.all_exprs(depth + 1))).collect()
+        let exprs = self.exprs().into_iter().map(|expr| (expr, depth));
+        exprs.chain(self.sources().flat_map(|source| source.all_exprs(depth + 1))).collect()
     }
 
     /// Calls `change` for each of [`Query::all_exprs`].

@@ -181,10 +181,13 @@ pub struct NeighbourQuery {
 impl NeighbourQuery {
     /// Returns `None` for NULL and for an empty shape, from which nothing has a distance.
     pub fn new(key: SpatialKey, value: &Value) -> Option<Self> {
-        let own = postgis::decode(value).ok()?;
-        let sphere =
-            if key.space == CoordinateSpace::Sphere { Some(Spheroid::of_srid(own.srid).ok()?.sphere()) } else { None };
-        Some(NeighbourQuery { key, bounds: key.space.bounds(&own.shape)?, shape: own.shape, sphere })
+        let geometry = postgis::decode(value).ok()?;
+        let sphere = if key.space == CoordinateSpace::Sphere {
+            Some(Spheroid::of_srid(geometry.srid).ok()?.sphere())
+        } else {
+            None
+        };
+        Some(NeighbourQuery { key, bounds: key.space.bounds(&geometry.shape)?, shape: geometry.shape, sphere })
     }
 
     /// Returns a term at the shape. Near it in the order of terms lie those of some near shapes.

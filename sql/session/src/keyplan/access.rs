@@ -23,7 +23,7 @@ use sqlparser::ast::{BinaryOperator, Expr};
 use table::read::bounds::FittedValue;
 
 /// Maximum number of keys that a key plan looks up. A statement with more goes through the planner and the executor.
-const MAX_POINTS: usize = 1000;
+const MAX_POINT_KEYS: usize = 1000;
 
 /// An expression that a key column is compared with. Its value is cast to the column's type when the statement runs.
 #[derive(Clone, Debug)]
@@ -268,7 +268,7 @@ fn record_bounds(
     bounds: &mut [ColumnBounds],
 ) -> Result<bool, CompileError> {
     match conjunct {
-        Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINTS => {
+        Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINT_KEYS => {
             let column = compiler.expr(expr)?;
             let Some(at) = key_column(key, &column) else { return Err(CompileError::Unknown) };
             // Compiling `column = item` gives each item the type that it has in the comparison.
@@ -390,7 +390,7 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
         let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
         for column in bounds {
             let values = column.equal.unwrap_or_default();
-            if points.len() * values.len() > MAX_POINTS {
+            if points.len() * values.len() > MAX_POINT_KEYS {
                 return Err(CompileError::Unknown);
             }
             points = points

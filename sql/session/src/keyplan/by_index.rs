@@ -24,9 +24,9 @@ use super::{
 };
 
 /// Rows fetched at a time.
-pub(super) const ROWS_AT_ONCE: usize = 256;
+pub(super) const FETCH_BATCH_ROWS: usize = 256;
 /// Extra rows fetched beyond a LIMIT, since the filter may reject some.
-const SPARE_ROWS: usize = 8;
+const EXTRA_ROWS_PAST_LIMIT: usize = 8;
 /// The factor by which each page of index entries is larger than the one before. The stores limit a page's bytes.
 const PAGE_GROWTH: usize = 8;
 
@@ -258,7 +258,7 @@ impl IndexRead {
 
 /// Returns how many rows to fetch at a time, given the remaining LIMIT.
 fn batch_rows(remaining_limit: Option<usize>) -> usize {
-    remaining_limit.map_or(ROWS_AT_ONCE, |left| left.saturating_add(SPARE_ROWS).min(ROWS_AT_ONCE))
+    remaining_limit.map_or(FETCH_BATCH_ROWS, |left| left.saturating_add(EXTRA_ROWS_PAST_LIMIT).min(FETCH_BATCH_ROWS))
 }
 
 fn read_plan_and_index(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {

@@ -139,7 +139,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
         return Err(CompileError::Unknown);
     }
 
-    if has_rival_index(&table, &selection) {
+    if has_alternative_index(&table, &selection) {
         return Err(CompileError::Unknown);
     }
 
@@ -166,7 +166,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
 
 /// Returns whether a range scan also filters on a column that has another index. The cost-based planner must then
 /// choose between the indexes.
-fn has_rival_index(table: &Table, selection: &Selection) -> bool {
+fn has_alternative_index(table: &Table, selection: &Selection) -> bool {
     let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
         return false;
     };

@@ -75,7 +75,7 @@ async fn span_lines(
             ranges,
         ),
     };
-    Ok([abridge(lines), region_lines(client, catalog, &ranges, noun).await?].concat())
+    Ok([truncate_lines(lines), region_lines(client, catalog, &ranges, noun).await?].concat())
 }
 
 /// Returns an EXPLAIN line for each region that holds some of these sorted ranges. `noun` is the word for a range.
@@ -107,10 +107,10 @@ pub async fn region_lines(
             lines.push(format!("Region {} on {leader}: {count} {noun}{plural}", route.region.id.0));
         }
     }
-    Ok(abridge(lines))
+    Ok(truncate_lines(lines))
 }
 
-fn abridge(mut lines: Vec<String>) -> Vec<String> {
+fn truncate_lines(mut lines: Vec<String>) -> Vec<String> {
     let omitted = lines.len().saturating_sub(SHOWN_LINES);
     lines.truncate(SHOWN_LINES);
     if omitted > 0 {

@@ -8,7 +8,7 @@ use syntax::identifier::folded;
 use crate::field::Field;
 
 /// PostgreSQL's name for an expression without a better one.
-const ANONYMOUS: &str = "?column?";
+const UNNAMED_COLUMN: &str = "?column?";
 
 /// A compiled select list.
 #[derive(Clone, Debug)]
@@ -143,9 +143,9 @@ fn default_column_name(expr: &Expr) -> Result<String, CompileError> {
         Expr::Identifier(name) => folded(name),
         Expr::CompoundIdentifier(parts) => parts.last().map(folded).unwrap_or_default(),
         Expr::Nested(inner) => default_column_name(inner)?,
-        Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => ANONYMOUS.to_owned(),
-        Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => ANONYMOUS.to_owned(),
-        Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => ANONYMOUS.to_owned(),
+        Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => UNNAMED_COLUMN.to_owned(),
+        Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => UNNAMED_COLUMN.to_owned(),
+        Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => UNNAMED_COLUMN.to_owned(),
         _ => return Err(CompileError::Unknown),
     })
 }

@@ -353,7 +353,7 @@ fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], state: &E
 async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = state.reader.txn(target.table.storage_id);
-    let changes = changes_of(plan, state, rows_to_change(plan, state, txn).await?)?;
+    let changes = compute_row_changes(plan, state, rows_to_change(plan, state, txn).await?)?;
 
     if plan.assignments.is_some() {
         let order = target.update(txn, &changes, state.options(target.table.storage_id)).await?;
@@ -374,7 +374,11 @@ async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn changes_of(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+fn compute_row_changes(
+    plan: &ModifyPlan,
+    state: &ExecutionState<'_>,
+    rows: Vec<(Bytes, Vec<Datum>)>,
+) -> SqlResult<Vec<Change>> {
     let txn = state.reader.txn(plan.target.table.storage_id);
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
@@ -405,7 +409,7 @@ fn lock_mode(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Ve
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    Ok(plan.target.update_lock(&changes_of(plan, state, rows)?))
+    Ok(plan.target.update_lock(&compute_row_changes(plan, state, rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
@@ -452,7 +456,7 @@ async fn rows_to_change(
     let mode = lock_mode(plan, state, visible_rows)?;
 
     let lock = |keys: Vec<Bytes>| async move {
-        let rows = if may_violate(plan, state.params) {
+        let rows = if may_violate_constraint(plan, state.params) {
             Box::pin(check_and_lock(plan, state, locking, &keys, mode)).await?
         } else {
             locking.lock(txn, &keys, mode, false).await?
@@ -465,7 +469,7 @@ async fn rows_to_change(
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
 /// assigns NULL to a NOT NULL column.
-fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
+fn may_violate_constraint(plan: &ModifyPlan, params: &[Datum]) -> bool {
     let Some(assignments) = &plan.assignments else { return false };
     let table = &plan.target.table;
     !plan.target.checks.is_empty()
@@ -501,7 +505,8 @@ async fn check_and_lock(
     };
 
     let visible_rows = snapshot_rows(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
-    for change in changes_of(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key) {
+    for change in compute_row_changes(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key)
+    {
         plan.target.check_row(&change.row, state.settings)?;
     }
     locking.lock(txn, keys, mode, false).await

@@ -24,13 +24,13 @@ use syntax::{
 use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
 
 /// Maximum estimated size of the statement cache. Enough for a few thousand statements.
-const MAX_BYTES: usize = 64 << 20;
+const MAX_CACHE_BYTES: usize = 64 << 20;
 /// A cache entry with a plan is estimated to take this many times the memory of one without.
-const PLAN_FACTOR: usize = 32;
+const PLAN_SIZE_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
-const ENTRY_BYTES: usize = 512;
+const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// How many times the cache tries to turn a statement's literals into parameters before it gives up.
-const MAX_ATTEMPTS: u8 = 3;
+const MAX_PARAMETERIZE_ATTEMPTS: u8 = 3;
 
 /// The session state that a statement's meaning depends on, and that is therefore part of the cache key.
 #[derive(Clone, Copy)]
@@ -109,7 +109,7 @@ struct CacheEntry {
 
 impl CacheEntry {
     /// Creates the entry of a statement that is cached by its exact text.
-    fn of_text(plan: &Arc<StatementPlan>, command: &Command, analysis: &Arc<Analysis>) -> Self {
+    fn for_exact_text(plan: &Arc<StatementPlan>, command: &Command, analysis: &Arc<Analysis>) -> Self {
         let source = Some((command.clone(), Arc::clone(analysis)));
         CacheEntry { plan: Some(Arc::clone(plan)), source, ..CacheEntry::default() }
     }
@@ -136,7 +136,7 @@ impl CacheEntry {
 
     fn bytes(&self, key: &CacheKey) -> usize {
         let texts = key.text.len() + self.constants.iter().flatten().map(String::len).sum::<usize>();
-        (ENTRY_BYTES + texts) * if self.plan.is_some() { PLAN_FACTOR } else { 1 }
+        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { PLAN_SIZE_FACTOR } else { 1 }
     }
 
     fn valid_plan(&self, catalog: &Arc<CatalogSnapshot>) -> Option<Arc<StatementPlan>> {
@@ -182,7 +182,7 @@ impl StatementCache {
             displaced.push(replaced);
         }
 
-        while *bytes > MAX_BYTES
+        while *bytes > MAX_CACHE_BYTES
             && let Some((key, evicted)) = entries.pop_lru()
         {
             *bytes -= evicted.bytes(&key);
@@ -230,9 +230,9 @@ impl StatementPlanner {
         analysis: &Arc<Analysis>,
         scope: CacheScope<'_>,
     ) {
-        let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
+        let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_cacheable(plan)) else { return };
         let is_known = self.cache.get(&key).is_some();
-        let entry = if is_known { CacheEntry::of_text(plan, command, analysis) } else { CacheEntry::default() };
+        let entry = if is_known { CacheEntry::for_exact_text(plan, command, analysis) } else { CacheEntry::default() };
         self.cache.put(key, entry);
     }
 
@@ -261,7 +261,7 @@ impl StatementPlanner {
         analysis: &Arc<Analysis>,
         scope: CacheScope<'_>,
     ) {
-        if !is_shareable(plan) {
+        if !is_cacheable(plan) {
             return;
         }
 
@@ -276,18 +276,18 @@ impl StatementPlanner {
         };
 
         let is_same_text = texts.map(Some).eq(cached.constants.iter().map(Option::as_deref));
-        self.offer_shape(sql, (key, &literals), &cached, plan, analysis, scope);
+        self.try_cache_parameterized(sql, (key, &literals), &cached, plan, analysis, scope);
         if !is_same_text {
             self.offer_text(sql, command, &[], plan, analysis, scope);
         } else if let Some(key) = scope.key(sql, false, Vec::new()) {
             // The shape's entry has stood for this text, so this is already the text's second use.
-            self.cache.put(key, CacheEntry::of_text(plan, command, analysis));
+            self.cache.put(key, CacheEntry::for_exact_text(plan, command, analysis));
         }
     }
 
     /// If possible, caches one plan for all statements that differ from `sql` only in their literals. `cached` is the
     /// present entry of their shape.
-    fn offer_shape(
+    fn try_cache_parameterized(
         &self,
         sql: &str,
         (key, literals): (CacheKey, &[Literal]),
@@ -349,7 +349,7 @@ impl StatementPlanner {
             .collect();
 
         let is_up_to_date = valid_plan.is_some() && constants == cached.constants;
-        if varying.is_empty() || cached.failures == MAX_ATTEMPTS || is_up_to_date {
+        if varying.is_empty() || cached.failures == MAX_PARAMETERIZE_ATTEMPTS || is_up_to_date {
             return None;
         }
 
@@ -380,7 +380,7 @@ impl StatementPlanner {
         let template =
             QueryStatement::analyze(&template_text(sql, varying), catalog, &declared, session_snapshot).ok()?;
         let types = &template.parameter_types;
-        if template.has_domain_parameters || !types.iter().all(|pg_type| has_plain_input(*pg_type)) {
+        if template.has_domain_parameters || !types.iter().all(|pg_type| is_parameterizable_type(*pg_type)) {
             return None;
         }
 
@@ -396,7 +396,7 @@ impl StatementPlanner {
 /// Returns whether a plan may be cached. DO may not: its body is compiled for each run, as in PostgreSQL. Nor may a
 /// statement whose analysis raises a warning, which every client must get, reads the clock, or applies rules that add
 /// queries.
-fn is_shareable(plan: &StatementPlan) -> bool {
+fn is_cacheable(plan: &StatementPlan) -> bool {
     if plan.as_of.is_some() {
         return false;
     }
@@ -413,7 +413,7 @@ fn is_shareable(plan: &StatementPlan) -> bool {
 
 /// Returns whether a literal of this type can safely be replaced by a parameter in a cached plan. That excludes types
 /// that name catalog objects, like `regclass`, and container types whose text may include `'now'`.
-fn has_plain_input(pg_type: PgType) -> bool {
+fn is_parameterizable_type(pg_type: PgType) -> bool {
     use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
     match pg_type.row().category {
         'A' => matches!(pg_type.oid(), INT4_ARRAY | INT8_ARRAY | TEXT_ARRAY),

@@ -133,7 +133,7 @@ impl StatementPlanner {
     ) -> Option<StatementPlan> {
         self.count_run();
         let compiled = compile::compile(parsed, statement, catalog, inputs).ok()?;
-        if !is_permitted(&compiled.plan, catalog) {
+        if !has_key_plan_privileges(&compiled.plan, catalog) {
             return None;
         }
 
@@ -141,7 +141,7 @@ impl StatementPlanner {
         let needs_analyser = has_triggers_or_rules(&plan, catalog)
             || returns_oid_alias(&plan)
             || has_virtual_columns(&plan)
-            || check_materialized(&plan, catalog).is_err();
+            || check_no_matview_write(&plan, catalog).is_err();
         (!needs_analyser).then_some(plan)
     }
 
@@ -175,13 +175,13 @@ impl StatementPlanner {
 
 fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
     let plan = StatementPlan::query(statement, catalog)?;
-    check_materialized(&plan, catalog)?;
+    check_no_matview_write(&plan, catalog)?;
     Ok(plan)
 }
 
 /// Returns whether the user may run this key plan, by the checks that the analyser makes. A key plan asks for whole
 /// rows and applies no policy, so the executor may still run a statement that is refused here.
-fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
+fn has_key_plan_privileges(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     let table = &plan.target().table;
     let required = match plan {
         KeyPlan::Read(_) if !plan.locks() => acl::SELECT,
@@ -217,7 +217,7 @@ fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
 }
 
 /// Fails with 42809 for changes of a materialized view.
-fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+fn check_no_matview_write(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let tables = plan.tables.iter().filter_map(|(id, mode)| Some((catalog.by_id(*id)?, *mode)));
     for (table, mode) in tables {
         match table.family.materialized {

@@ -153,7 +153,7 @@ pub struct Session {
     copy_in: Option<Box<CopyIn>>,
     outbox: Outbox,
     deadline: Option<Instant>,
-    names: NameResolution,
+    name_resolution: NameResolution,
 }
 
 // The explicit impl saves compile time, like those of `SqlNode`.
@@ -174,7 +174,7 @@ const _: () = {
             copy_in,
             outbox,
             deadline,
-            names,
+            name_resolution,
         } = value;
         (
             node,
@@ -190,7 +190,7 @@ const _: () = {
             copy_in,
             outbox,
             deadline,
-            names,
+            name_resolution,
         )
     }
 
@@ -225,7 +225,7 @@ impl Session {
             copy_in: None,
             outbox: Outbox::default(),
             deadline: None,
-            names: NameResolution::default(),
+            name_resolution: NameResolution::default(),
         };
 
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
@@ -248,10 +248,10 @@ impl Session {
             ActiveWork::Portal(name, left) => {
                 self.next_portal_step(name, left).await.inspect_err(|_| self.copy_in = None)
             }
-            ActiveWork::Batch(batch) => batch.next_step(self).await.inspect_err(|_| self.end_implicit()),
+            ActiveWork::Batch(batch) => batch.next_step(self).await.inspect_err(|_| self.abort_implicit_transaction()),
             ActiveWork::Simple(queue) => self.next_queue_step(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
-                self.end_implicit();
+                self.abort_implicit_transaction();
             }),
         }
     }

@@ -28,7 +28,7 @@ pub struct SessionView<'a> {
     pub(super) backend: &'a Arc<Backend>,
     pub(super) settings: &'a Settings,
     pub(super) transaction: &'a Transaction,
-    pub(super) names: &'a NameResolution,
+    pub(super) name_resolution: &'a NameResolution,
     pub(super) deadline: Option<Instant>,
 }
 
@@ -39,7 +39,7 @@ pub struct TransactionAccess<'a> {
     pub(super) backend: &'a Arc<Backend>,
     pub(super) settings: &'a Settings,
     pub(super) transaction: &'a mut Transaction,
-    pub(super) names: &'a mut NameResolution,
+    pub(super) name_resolution: &'a mut NameResolution,
     pub(super) outbox: &'a mut Outbox,
     pub(super) deadline: Option<Instant>,
 }
@@ -52,7 +52,7 @@ pub struct SettingsEditor<'a> {
     pub(super) backend: &'a Arc<Backend>,
     pub(super) settings: &'a mut Settings,
     pub(super) transaction: &'a mut Transaction,
-    pub(super) names: &'a mut NameResolution,
+    pub(super) name_resolution: &'a mut NameResolution,
     pub(super) outbox: &'a mut Outbox,
     pub(super) deadline: Option<Instant>,
 }
@@ -74,26 +74,45 @@ impl Session {
 
     /// Returns what the session's statements see.
     pub fn view(&self) -> SessionView<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, names, deadline, .. } = self;
-        SessionView { gateway, catalog, backend, settings, transaction, names, deadline: *deadline }
+        let Session { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } = self;
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
     }
 
     /// Returns the access to the session's transaction, which need not be open yet.
     pub fn transaction(&mut self) -> TransactionAccess<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, names, outbox, deadline, .. } = self;
-        TransactionAccess { gateway, catalog, backend, settings, transaction, names, outbox, deadline: *deadline }
+        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline, .. } = self;
+        TransactionAccess {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            outbox,
+            deadline: *deadline,
+        }
     }
 
     /// Returns the editor of the session's settings.
     pub fn settings_editor(&mut self) -> SettingsEditor<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, names, outbox, deadline, .. } = self;
-        SettingsEditor { gateway, catalog, backend, settings, transaction, names, outbox, deadline: *deadline }
+        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline, .. } = self;
+        SettingsEditor {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            outbox,
+            deadline: *deadline,
+        }
     }
 
     pub(super) fn preparer(&mut self) -> Preparer<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, names, outbox, .. } = self;
+        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, .. } = self;
         let deadline = self.deadline;
-        let access = TransactionAccess { gateway, catalog, backend, settings, transaction, names, outbox, deadline };
+        let access =
+            TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline };
         Preparer { access, node: &self.node, statements: &mut self.statements, portals: &self.portals }
     }
 
@@ -115,8 +134,9 @@ impl Session {
 
 impl TransactionAccess<'_> {
     pub(super) fn view(&self) -> SessionView<'_> {
-        let TransactionAccess { gateway, catalog, backend, settings, transaction, names, deadline, .. } = self;
-        SessionView { gateway, catalog, backend, settings, transaction, names, deadline: *deadline }
+        let TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } =
+            self;
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
     }
 
     pub(super) fn snapshot(&self) -> Arc<CatalogSnapshot> {
@@ -130,13 +150,23 @@ impl TransactionAccess<'_> {
 
 impl SettingsEditor<'_> {
     pub(super) fn view(&self) -> SessionView<'_> {
-        let SettingsEditor { gateway, catalog, backend, settings, transaction, names, deadline, .. } = self;
-        SessionView { gateway, catalog, backend, settings, transaction, names, deadline: *deadline }
+        let SettingsEditor { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } = self;
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
     }
 
     pub(super) fn transaction(&mut self) -> TransactionAccess<'_> {
-        let SettingsEditor { gateway, catalog, backend, settings, transaction, names, outbox, deadline } = self;
-        TransactionAccess { gateway, catalog, backend, settings, transaction, names, outbox, deadline: *deadline }
+        let SettingsEditor { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline } =
+            self;
+        TransactionAccess {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            outbox,
+            deadline: *deadline,
+        }
     }
 
     pub(super) fn snapshot(&self) -> Arc<CatalogSnapshot> {

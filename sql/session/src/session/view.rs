@@ -17,11 +17,11 @@ use gateway::cancel::StatementGuard;
 use parking_lot::Mutex;
 use table::write::Target;
 
-use super::{SessionView, functions::OF_TRANSACTION, settings::Settings, transaction::TransactionState};
+use super::{SessionView, functions::TRANSACTION_MODE_SETTINGS, settings::Settings, transaction::TransactionState};
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
 /// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
-const MAX_VIEWS: usize = 4;
+const MAX_CACHED_CATALOG_VIEWS: usize = 4;
 
 /// The state of name resolution, beside the search path and the user in the settings.
 #[derive(Default)]
@@ -76,7 +76,7 @@ impl SessionView<'_> {
         }
 
         let begins_with_builtins = builtins_at == Some(0) && !begins_with_temporary;
-        let has_temporary = creating || self.names.has_temporary || begins_with_temporary;
+        let has_temporary = creating || self.name_resolution.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let database = self.backend.database.id;
         let builtins_at = builtins_at.unwrap_or(0);
@@ -103,9 +103,9 @@ impl SessionView<'_> {
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(crate) fn settings_at(&self, now_us: i64) -> FormatSettings {
         // `snapshot` is called for its side effect: it makes the current search path the first entry of
-        // `self.names.views`.
+        // `self.name_resolution.views`.
         self.snapshot();
-        let search_path = self.names.views.lock().first().map(|cached| Arc::clone(&cached.schemas));
+        let search_path = self.name_resolution.views.lock().first().map(|cached| Arc::clone(&cached.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
@@ -141,7 +141,7 @@ impl SessionView<'_> {
         let generation = self.settings.generation;
         let start = values::to_epoch(self.now_us());
 
-        let mut views = self.names.views.lock();
+        let mut views = self.name_resolution.views.lock();
         let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
         let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
@@ -160,9 +160,9 @@ impl SessionView<'_> {
     fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
         let path = self.settings.search_path();
-        let session_key = (self.settings.session_roles(), self.names.has_temporary, older_version);
+        let session_key = (self.settings.session_roles(), self.name_resolution.has_temporary, older_version);
 
-        let mut views = self.names.views.lock();
+        let mut views = self.name_resolution.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
         let is_same = |cached: &CachedCatalogView| {
             cached.session_key == session_key && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
@@ -172,7 +172,7 @@ impl SessionView<'_> {
             return Arc::clone(&views[0].view);
         }
 
-        views.truncate(MAX_VIEWS - 1);
+        views.truncate(MAX_CACHED_CATALOG_VIEWS - 1);
         let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
         let schemas = pg::authority::Authority::schemas(&*view).into();
         let search_path = Arc::clone(path);
@@ -228,7 +228,7 @@ impl SessionView<'_> {
 
         let on_or_off = |is_on| if is_on { "on" } else { "off" };
         let values = [self.transaction.isolation(self.settings)?.name(), on_or_off(read_only), on_or_off(deferrable)];
-        for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
+        for (name, value) in TRANSACTION_MODE_SETTINGS.into_iter().zip(values) {
             if settings.show(name)? != value {
                 settings.set_unchecked(name, value.to_owned());
             }

@@ -121,7 +121,9 @@ async fn responses(session: &mut LocalSession, sql: &str) -> SqlResult<String> {
 async fn outcome(session: &mut LocalSession, sql: &str) -> Result<[String; 2], String> {
     rows(session, "BEGIN").await.expect("a block");
     let outcome = match responses(session, sql).await {
-        Ok(own) => Ok([own, responses(session, "SELECT * FROM t WHERE id BETWEEN -9 AND 99").await.expect("the rows")]),
+        Ok(output) => {
+            Ok([output, responses(session, "SELECT * FROM t WHERE id BETWEEN -9 AND 99").await.expect("the rows")])
+        }
         Err(error) => Err(error.sqlstate.to_string()),
     };
     rows(session, "ROLLBACK").await.expect("the end of the block");

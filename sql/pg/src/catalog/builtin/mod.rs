@@ -108,9 +108,9 @@ pub(crate) const VECTOR_METHODS: [(&str, u32); 2] = [("hnsw", 16_380), ("ivfflat
 
 /// Returns the access methods, with those of all available extensions.
 fn access_methods() -> impl Iterator<Item = (&'static str, u32)> {
-    let own =
+    let core_methods =
         [("heap", 2), ("btree", 403), ("hash", 405), ("gist", 783), ("gin", 2742), ("brin", 3580), ("spgist", 4000)];
-    own.into_iter().chain(VECTOR_METHODS)
+    core_methods.into_iter().chain(VECTOR_METHODS)
 }
 
 /// Returns the name of the access method with this oid. It may belong to an extension that is not installed.

@@ -139,7 +139,7 @@ impl CopyInsert {
             running.finish(session)
         });
 
-        session.transaction().return_unused_values().and(count.map_err(SqlError::without_position))
+        session.transaction().return_unused_sequence_values().and(count.map_err(SqlError::without_position))
     }
 
     /// Returns the INSERT, and with the option DEFAULT whether each copied column has a default.

@@ -29,7 +29,7 @@ pub(crate) fn view_as_table(view: &Object, snapshot: &CatalogSnapshot) -> SqlRes
 
 /// Returns the error of a COPY FROM into a view without a trigger (42809), or of a FREEZE that is not allowed
 /// (0A000, 55000). Clients expect these errors after CopyInResponse.
-pub(crate) fn copy_refusal(
+pub(crate) fn copy_from_target_error(
     access: &mut TransactionAccess<'_>,
     table: &Table,
     copy: &CopyStatement,

@@ -52,11 +52,11 @@ use super::{
 use crate::{field::Field, plan::PlanKind};
 
 /// The number of rows that COPY processes in one batch.
-const ROWS_AT_ONCE: usize = 1000;
+const BATCH_ROWS: usize = 1000;
 /// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
-const BYTES_AT_ONCE: usize = 16 << 20;
+const BATCH_BYTES: usize = 16 << 20;
 /// The statement's text for those who wait for the row locks of COPY FROM.
-const LABEL: &str = "COPY FROM STDIN";
+const STATEMENT_TEXT: &str = "COPY FROM STDIN";
 
 /// The state of a running COPY … TO STDOUT.
 pub struct CopyOut {
@@ -95,7 +95,7 @@ pub(super) struct CopyIn {
     skipped: SkippedRows,
     /// The number of input bytes received since rows were last stored.
     unstored_bytes: usize,
-    is_announced: bool,
+    has_sent_copy_response: bool,
     count: u64,
     is_autocommit: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
@@ -153,8 +153,7 @@ impl CopyOut {
                         return Ok(Some(Step::CopyOut(self.format)));
                     }
                     CopyOutStage::Rows => {
-                        let mut row_limit =
-                            matches!(self.writer, CopyOutWriter::Rows(_)).then_some(ROWS_AT_ONCE as u64);
+                        let mut row_limit = matches!(self.writer, CopyOutWriter::Rows(_)).then_some(BATCH_ROWS as u64);
                         let data = match session.advance_portal(&mut self.query, &mut row_limit).await? {
                             Some(Step::Rows(batch)) => {
                                 session.backend.progresses(batch.len(), 0);
@@ -185,7 +184,7 @@ impl CopyOut {
 impl CopyIn {
     /// Returns CopyInResponse on the first call, and `None` afterwards.
     pub(super) fn take_copy_response(&mut self) -> Option<Step> {
-        if std::mem::replace(&mut self.is_announced, true) {
+        if std::mem::replace(&mut self.has_sent_copy_response, true) {
             return None;
         }
         Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
@@ -197,8 +196,8 @@ impl CopyIn {
         match &self.sink {
             CopyInSink::Bulk(_) if !self.sequence_columns.is_empty() => MIN_LOAD_ROWS,
             CopyInSink::Bulk(LoadWriter::Files(_)) if !self.target.table.checks_new_rows() => 1,
-            CopyInSink::Bulk(_) | CopyInSink::Buffer | CopyInSink::Insert(_) | CopyInSink::Refusal(_) => ROWS_AT_ONCE,
-            CopyInSink::Undecided => staging::MIN_ROWS,
+            CopyInSink::Bulk(_) | CopyInSink::Buffer | CopyInSink::Insert(_) | CopyInSink::Refusal(_) => BATCH_ROWS,
+            CopyInSink::Undecided => staging::MIN_BULK_LOAD_ROWS,
         }
     }
 
@@ -248,7 +247,7 @@ impl CopyIn {
             _ => access.backend.progresses(row_count, 0),
         }
 
-        if self.unstored_bytes > BYTES_AT_ONCE {
+        if self.unstored_bytes > BATCH_BYTES {
             self.store_rows(access).await?;
         }
         Ok(())
@@ -258,12 +257,12 @@ impl CopyIn {
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         debug_assert_eq!(self.count, 0, "the sink is chosen before any row is stored");
 
-        let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
+        let has_many = self.rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.unstored_bytes > BATCH_BYTES;
         let mut writer = None;
         if has_many || self.rows.len() >= MIN_LOAD_ROWS {
             let table = &self.target.table;
             let txn = access.txn().await?;
-            let state = access.constraint_state(LABEL)?;
+            let state = access.constraint_state(STATEMENT_TEXT)?;
             self.checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
             writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
@@ -326,7 +325,7 @@ impl CopyIn {
                         let Err(error) = writer.insert(row, *line, &self.settings).await else { continue };
                         // A duplicate key is found by sorting, so it need not be in this line.
                         let own_line = (error.sqlstate != SqlState::UNIQUE_VIOLATION).then_some(*line);
-                        return Err(at_line(error, &self.target.table, writer.failed_row().or(own_line)));
+                        return Err(with_line_context(error, &self.target.table, writer.failed_row().or(own_line)));
                     }
                     Ok(())
                 };
@@ -337,7 +336,7 @@ impl CopyIn {
 
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let state = access.constraint_state(LABEL)?;
+            let state = access.constraint_state(STATEMENT_TEXT)?;
             let (reader, _) = access.reader().await?;
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
             for row in rows.iter() {
@@ -360,7 +359,7 @@ impl CopyIn {
         match std::mem::replace(&mut self.sink, CopyInSink::Buffer) {
             CopyInSink::Bulk(mut writer) => {
                 let outcome = session.guard().run(writer.finish()).await;
-                outcome.map_err(|error| at_line(error, &self.target.table, writer.failed_row()))?;
+                outcome.map_err(|error| with_line_context(error, &self.target.table, writer.failed_row()))?;
             }
             CopyInSink::Insert(insert) => {
                 gateway::thread::enter().await?;
@@ -370,7 +369,7 @@ impl CopyIn {
         }
 
         session.outbox.add_notices(self.skipped.summary());
-        staging::end_load(&mut session.transaction(), &mut self.checks, LABEL).await
+        staging::end_load(&mut session.transaction(), &mut self.checks, STATEMENT_TEXT).await
     }
 }
 
@@ -475,7 +474,7 @@ impl Session {
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
         let has_expressions = copy.what.condition.is_some() || copy.layout.default.is_some();
         let needs_executor = stores_no_rows || snapshot.computes_rows(table.id) || has_expressions;
-        let refusal = copy_target::copy_refusal(&mut self.transaction(), &table, copy, &snapshot)?;
+        let refusal = copy_target::copy_from_target_error(&mut self.transaction(), &table, copy, &snapshot)?;
         let mut input = if refusal.is_some() || needs_executor {
             Input::of_values(&table, copy, &settings)?
         } else {
@@ -517,7 +516,7 @@ impl Session {
             line_numbers: Vec::new(),
             skipped: SkippedRows::new(copy.layout.tolerance),
             unstored_bytes: 0,
-            is_announced: false,
+            has_sent_copy_response: false,
             count: 0,
             is_autocommit: single,
             checks,
@@ -554,7 +553,7 @@ impl Session {
         let is_simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
         self.abort_after_error(copy.is_autocommit);
         if is_simple {
-            self.end_implicit();
+            self.abort_implicit_transaction();
         }
 
         if matches!(copy.sink, CopyInSink::Refusal(_)) {
@@ -649,7 +648,7 @@ fn in_query(copy: &CopyStatement, error: SqlError) -> SqlError {
 }
 
 /// Names the input line, if it is known, in the context of `error`.
-fn at_line(error: SqlError, table: &Table, line: Option<u64>) -> SqlError {
+fn with_line_context(error: SqlError, table: &Table, line: Option<u64>) -> SqlError {
     let Some(line) = line else { return error };
     error.with_place(format!("COPY {}, line {line}", table.name))
 }
@@ -657,7 +656,7 @@ fn at_line(error: SqlError, table: &Table, line: Option<u64>) -> SqlError {
 async fn write_to_buffer(access: &mut TransactionAccess<'_>, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
     let txn = access.txn().await?;
-    let locking = access.row_locking(LABEL)?;
+    let locking = access.row_locking(STATEMENT_TEXT)?;
     let conflict_check = ConflictCheck::Locked(&locking);
     let options =
         WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };

@@ -32,7 +32,7 @@ use table::{
 use crate::session::TransactionAccess;
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
-pub(crate) const MIN_ROWS: usize = 10_000;
+pub(crate) const MIN_BULK_LOAD_ROWS: usize = 10_000;
 
 /// A bulk load into an existing empty table. The rows go into `staging_copy`, its copy under a new key prefix.
 /// Dropping this value deletes them, unless the transaction has switched the table to that copy.
@@ -123,7 +123,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             }
 
             access.open(false)?.pending = Some(Arc::new(pending));
-            access.names.schema_changes += 1;
+            access.name_resolution.schema_changes += 1;
             staged.is_taken = true;
             return Ok(());
         }

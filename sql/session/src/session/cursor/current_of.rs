@@ -24,7 +24,7 @@ use table::{
 
 use crate::session::{host::SessionHost, protocol::portal::HoldState, query::query_portal::ExecutorRowSource};
 
-fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
+fn invalid_cursor_state_error(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState("24000"), format!("cursor \"{cursor}\" {problem}"))
 }
 
@@ -32,9 +32,9 @@ fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
 fn not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError {
     let name = &table.name;
     if query.query().row_marks.is_empty() {
-        invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\""))
+        invalid_cursor_state_error(cursor, format!("is not a simply updatable scan of table \"{name}\""))
     } else {
-        invalid_state(cursor, format!("does not have a FOR UPDATE/SHARE reference to table \"{name}\""))
+        invalid_cursor_state_error(cursor, format!("does not have a FOR UPDATE/SHARE reference to table \"{name}\""))
     }
 }
 
@@ -55,7 +55,10 @@ fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &
             Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
         }
         [] => Err(not_scanned_error(target, cursor, query)),
-        _ => Err(invalid_state(cursor, format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""))),
+        _ => Err(invalid_cursor_state_error(
+            cursor,
+            format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""),
+        )),
     }
 }
 
@@ -70,7 +73,7 @@ fn may_order_by_index(table: &Table, query: &Statement) -> bool {
 
 /// Fails with 24000 unless the cursor's plan scans each of `members`, the tables that the statement changes. A cursor
 /// that locks no rows must not sort them either. It may if it has an index for that, which PostgreSQL's plan may use.
-fn check_plan(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) -> SqlResult<()> {
+fn check_cursor_is_updatable(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) -> SqlResult<()> {
     let scans = plan.nodes().into_iter().filter_map(|node| match &*node.kind {
         NodeKind::Scan(scan) => Some(scan.table.id),
         _ => None,
@@ -105,7 +108,8 @@ fn row_address<'c>(
     place: usize,
     catalog: &'c CatalogSnapshot,
 ) -> SqlResult<(&'c Table, Vec<u8>)> {
-    let address = source.rows.address().ok_or_else(|| invalid_state(cursor, "is not positioned on a row"))?;
+    let address =
+        source.rows.address().ok_or_else(|| invalid_cursor_state_error(cursor, "is not positioned on a row"))?;
     let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
         (Some(table), _) => (table_of(oid_of(table.id), catalog)?, storage_key(table, address)?),
         (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_of(*member, catalog)?, key.clone()),
@@ -153,20 +157,20 @@ impl SessionHost<'_> {
         let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
         if portal.hold == HoldState::Held {
-            return Err(invalid_state(name, "is held from a previous transaction"));
+            return Err(invalid_cursor_state_error(name, "is held from a previous transaction"));
         }
 
         let is_cursor = portal.cursor.is_some();
         let source = portal.query_rows().filter(|_| is_cursor);
         let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
-        let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
+        let (plan, reader) = scan.ok_or_else(|| invalid_cursor_state_error(name, "is not a SELECT query"))?;
 
         let target = table_of(*target, &catalog)?;
         let statement = source.query.statement();
         let place = target_scan_index(target, name, statement, &catalog)?;
         let members = if *only { vec![target] } else { catalog.visible_descendants(target.id) };
-        check_plan(&members, name, statement, plan)?;
+        check_cursor_is_updatable(&members, name, statement, plan)?;
 
         let (member, key) = row_address(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);

@@ -252,7 +252,8 @@ impl Session {
         let catalog = self.snapshot();
         let pending = self.open_transaction(false)?.pending.clone();
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
-        let breaks_on_rollback = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
+        let breaks_on_rollback =
+            |portal: &Portal| portal.may_lock_ahead() || portal.has_unfinished_scan_of(unpublished, &catalog);
         self.materialize_where(breaks_on_rollback, ExecutorRowSource::materialize).await
     }
 

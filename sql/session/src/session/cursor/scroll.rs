@@ -14,7 +14,7 @@ use table::spill::{RowStore, SpillSpace};
 
 /// A cursor with neither SCROLL nor NO SCROLL keeps its most recent rows for moving backward: between one and two times
 /// this many bytes. Without a limit, a large export through a cursor would be copied to disk in full.
-const BACKWARD_BYTES: usize = 16 << 20;
+const BACKWARD_BUFFER_BYTES: usize = 16 << 20;
 
 /// A cursor's stored rows and its position. The module documentation has the layout.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl CursorRows {
             rows.repeats_volatile_calls = plan.root.repeats_volatile_calls();
         }
         if rows.repeats_volatile_calls {
-            executor.make_reversible(scroll.is_none().then_some(BACKWARD_BYTES));
+            executor.make_reversible(scroll.is_none().then_some(BACKWARD_BUFFER_BYTES));
         }
         rows
     }
@@ -144,7 +144,7 @@ impl CursorRows {
             self.discarded_count = self.count();
             self.newer_bytes = 0;
             self.newer_rows.clear();
-        } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
+        } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BUFFER_BYTES {
             self.discarded_count += self.older_rows.len() as u64;
             self.newer_bytes = 0;
             self.older_rows.clear();

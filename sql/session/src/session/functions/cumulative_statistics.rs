@@ -111,7 +111,7 @@ impl CumulativeStatistics {
 }
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
-const COUNTERS: [(&str, Counter); 28] = [
+const COUNTER_FUNCTIONS: [(&str, Counter); 28] = [
     ("numscans", Counter::Scans),
     ("tuples_returned", Counter::ScannedRows),
     ("dead_tuples", Counter::DeadRows),
@@ -143,14 +143,14 @@ const COUNTERS: [(&str, Counter); 28] = [
 ];
 
 /// The kinds of statistics of which PostgreSQL has one entry for the whole server.
-const SERVER_KINDS: [&str; 6] = ["archiver", "bgwriter", "checkpointer", "io", "slru", "wal"];
+const SERVER_WIDE_STATS_KINDS: [&str; 6] = ["archiver", "bgwriter", "checkpointer", "io", "slru", "wal"];
 
 fn counter_named(name: &str) -> Option<Counter> {
-    COUNTERS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
+    COUNTER_FUNCTIONS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
 }
 
 /// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
-fn shared_view(target: &str) -> SqlResult<u32> {
+fn shared_stats_view_oid(target: &str) -> SqlResult<u32> {
     let view = pg::relations::named(PG_CATALOG, &format!("pg_stat_{target}"));
     let view = view.filter(|_| {
         matches!(target, "archiver" | "bgwriter" | "checkpointer" | "io" | "recovery_prefetch" | "slru" | "wal")
@@ -328,7 +328,7 @@ impl StatisticsFunctions<'_> {
                 .current()
                 .subscriptions()
                 .any(|(subscription, _)| oids::view(subscription.id) == object),
-            server_kind if SERVER_KINDS.contains(&server_kind) => true,
+            server_kind if SERVER_WIDE_STATS_KINDS.contains(&server_kind) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -353,7 +353,7 @@ impl StatisticsFunctions<'_> {
             }
             [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..of_database }),
             _ if let [Datum::Text(target)] = arguments => {
-                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..of_database })
+                Body::Counters(CountersRequest { reset_oid: shared_stats_view_oid(target.as_str())?, ..of_database })
             }
             _ => Body::Counters(CountersRequest { reset: true, ..of_database }),
         };

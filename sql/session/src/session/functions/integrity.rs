@@ -19,7 +19,7 @@ use system::access::privileges;
 
 use crate::session::{Session, host::evaluator::SessionEvaluator, node::SqlNode};
 
-const FUNCTION: &str = "flaredb.check_table";
+const CHECK_TABLE_FUNCTION: &str = "flaredb.check_table";
 /// The database in which `flaredb ctl check` looks up a table if no database is given.
 const DEFAULT_DATABASE: &str = "postgres";
 
@@ -65,7 +65,7 @@ impl Session {
 
     async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
         if self.transaction.is_as_of() {
-            return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
+            return Err(SqlError::unsupported(format!("{CHECK_TABLE_FUNCTION} AS OF SYSTEM TIME")));
         }
 
         loop {
@@ -75,7 +75,9 @@ impl Session {
 
             let tables = tables_read(&catalog, table.id);
             let mut access = self.transaction();
-            access.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            access
+                .lock_tables_for(CHECK_TABLE_FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect())
+                .await?;
             let (reader, _) = access.newest_reader(&tables).await?;
 
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
@@ -104,7 +106,7 @@ impl Session {
         };
 
         for table in tables {
-            self.begin_statement(FUNCTION)?;
+            self.begin_statement(CHECK_TABLE_FUNCTION)?;
             self.open_transaction(false)?;
             let faults = self.check_table(oids::of(table.id)).await;
             self.rollback();

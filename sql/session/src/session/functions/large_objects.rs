@@ -277,13 +277,13 @@ async fn create_large_object(
         }
     }
 
-    const INDEX: &str = "pg_largeobject_metadata_oid_index";
+    const OID_INDEX_NAME: &str = "pg_largeobject_metadata_oid_index";
     Err(SqlError::new(
         SqlState::UNIQUE_VIOLATION,
-        format!("duplicate key value violates unique constraint \"{INDEX}\""),
+        format!("duplicate key value violates unique constraint \"{OID_INDEX_NAME}\""),
     )
     .with_row_detail(format!("Key (oid)=({oid}) already exists."), Redaction::SUPERUSERS_ONLY)
-    .with_constraint(INDEX))
+    .with_constraint(OID_INDEX_NAME))
 }
 
 async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<()> {
@@ -457,7 +457,7 @@ pub(crate) async fn check_roles_without_large_objects(
     names: &[String],
 ) -> SqlResult<()> {
     /// The maximum number of objects that the error lists.
-    const MAX_LISTED: usize = 100;
+    const MAX_OBJECTS_IN_ERROR: usize = 100;
 
     let catalog = access.snapshot();
     let txn = access.locking_txn().await?.at_fresh_snapshot();
@@ -474,7 +474,7 @@ pub(crate) async fn check_roles_without_large_objects(
             match objects.len() {
                 0 => {}
                 _ if database.id == access.backend.database.id => {
-                    lines.extend(objects.iter().take(MAX_LISTED).map(line))
+                    lines.extend(objects.iter().take(MAX_OBJECTS_IN_ERROR).map(line))
                 }
                 1 => lines.push(format!("1 object in database {}", database.name)),
                 count => lines.push(format!("{count} objects in database {}", database.name)),

@@ -33,15 +33,15 @@ use crate::session::settings::identity;
 /// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
-const TERMINATION_POLL: Duration = Duration::from_millis(20);
-const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
+const TERMINATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MICROS_PER_DAY: i64 = 24 * 3600 * 1_000_000;
 /// The settings that are modes of the current transaction.
-pub(super) const OF_TRANSACTION: [&str; 3] =
+pub(super) const TRANSACTION_MODE_SETTINGS: [&str; 3] =
     ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
 /// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
 pub(crate) fn is_transaction_mode(name: &str) -> bool {
-    OF_TRANSACTION.iter().any(|mode| mode.eq_ignore_ascii_case(name))
+    TRANSACTION_MODE_SETTINGS.iter().any(|mode| mode.eq_ignore_ascii_case(name))
 }
 
 /// The result of a function that returns `void`.
@@ -65,7 +65,7 @@ impl Session {
     pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let is_transactional_message = name == "pg_logical_emit_message" && is_argument_true(arguments, 0);
         if !executor::plan_cache::is_repeatable_function(name) && !is_transactional_message {
-            self.transaction.note_lasting_effect();
+            self.transaction.note_irreversible_effect();
         }
 
         match name {
@@ -181,7 +181,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
             return Ok(Datum::Bool(false));
         }
         for target in &targets {
-            identity::check_signal(&view.snapshot(), &target.user, terminate)?;
+            identity::check_signal_privilege(&view.snapshot(), &target.user, terminate)?;
         }
     }
 
@@ -196,7 +196,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     }
 
     while clock.now() < deadline {
-        clock.sleep(TERMINATION_POLL).await;
+        clock.sleep(TERMINATION_POLL_INTERVAL).await;
         let gateways = client.gateways().await?;
         if gateways.iter().all(|(_, gateway)| gateway.sessions.iter().all(|session| session.pid != pid)) {
             return Ok(Datum::Bool(true));
@@ -351,7 +351,7 @@ fn sleep_duration(gateway: &Gateway, arguments: &[Datum]) -> Duration {
                 bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
             };
             let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
-            (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
+            (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_PER_DAY))
         }
         _ => 0,
     };

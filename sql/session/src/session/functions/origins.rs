@@ -16,7 +16,7 @@ use replication::{
 use crate::session::{SessionView, TransactionAccess, transaction::RoutineState};
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
-const FUNCTIONS: [&str; 11] = [
+const ORIGIN_FUNCTION_NAMES: [&str; 11] = [
     "create",
     "drop",
     "oid",
@@ -31,7 +31,7 @@ const FUNCTIONS: [&str; 11] = [
 ];
 const FIRST_OID: u32 = 6003;
 /// The `pg_proc.oid` of `pg_show_replication_origin_status`.
-const SHOW_STATUS: u32 = 6014;
+const SHOW_ORIGIN_STATUS_OID: u32 = 6014;
 
 /// The replication origin that a session holds.
 pub(crate) struct SessionOrigin {
@@ -88,7 +88,7 @@ pub(crate) async fn origin_function(
     operation: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == operation).map(|(oid, _)| oid);
+    let oid = (FIRST_OID..).zip(ORIGIN_FUNCTION_NAMES).find(|(_, name)| *name == operation).map(|(oid, _)| oid);
     let oid = oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{operation}")))?;
     check_execute(&access.snapshot(), oid)?;
 
@@ -218,5 +218,5 @@ pub(crate) fn check_execute(catalog: &CatalogSnapshot, function: u32) -> SqlResu
 
 /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
 pub(crate) fn check_origin_status_privilege(catalog: &CatalogSnapshot) -> SqlResult<()> {
-    check_execute(catalog, SHOW_STATUS)
+    check_execute(catalog, SHOW_ORIGIN_STATUS_OID)
 }

@@ -76,7 +76,7 @@ impl SessionHost<'_> {
     pub(crate) fn call_record_function(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             crate::session::host::nested_reads::note_observation();
-            self.session.borrow_mut().transaction.note_lasting_effect();
+            self.session.borrow_mut().transaction.note_irreversible_effect();
             let mut session = self.session.borrow_mut();
             return self.guard.block_on(Box::pin(session.transaction().slot_access().slot_records(name, arguments)))?;
         }
@@ -127,7 +127,7 @@ impl SessionHost<'_> {
             "pg_event_trigger_ddl_commands" => executed_commands(&self.session.borrow().view(), name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_objects(name),
             _ if name.starts_with("pg_logical_slot_") => {
-                self.session.borrow_mut().transaction.note_lasting_effect();
+                self.session.borrow_mut().transaction.note_irreversible_effect();
                 self.slot_changes(name, arguments)
             }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),

@@ -18,7 +18,7 @@ use proto::{
 use system::reader::PAGE_BYTES;
 
 /// Maximum number of key ranges whose size is requested from the stores at the same time.
-const MAX_PARALLEL: usize = 8;
+const MAX_PARALLEL_SIZE_REQUESTS: usize = 8;
 /// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
@@ -62,7 +62,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
         Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
         None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
     };
-    if main_ranges.is_empty() && !has_no_keys(catalog, oid) {
+    if main_ranges.is_empty() && !is_relation_without_storage(catalog, oid) {
         return Ok(None);
     }
 
@@ -76,7 +76,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
 
 /// Returns whether the oid is a relation without stored keys of its own: a view, a sequence, a system relation, a
 /// TOAST table, or a primary key index (which is the table itself).
-fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
+fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::relations::all().iter().any(|relation| relation.oid == oid)
         || catalog::cluster::is_own_view(oid)
         || system::table_of_internal_relation(catalog, oid).is_some()
@@ -128,7 +128,7 @@ pub(crate) async fn eval_size_function(
 
     let client = gateway.client();
     let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
-    let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;
+    let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL_SIZE_REQUESTS).try_collect().await?;
     // Tools divide a size by `block_size`, and do not copy a table of zero pages.
     Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
 }

@@ -26,9 +26,9 @@ pub(crate) const TXID_SNAPSHOT: u32 = 2970;
 /// The placeholder that other sessions see while a transaction is still fetching its id from PD.
 const PENDING_XID: u64 = u64::MAX;
 /// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
-const PENDING_PAUSE: Duration = Duration::from_millis(1);
+const PENDING_XID_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of ended transactions whose outcome a node remembers, for `pg_xact_status`.
-const MAX_OUTCOMES: usize = 16_384;
+const MAX_CACHED_XID_STATUSES: usize = 16_384;
 
 /// Returns whether a number can be a transaction id. In PostgreSQL its low 32 bits are never all zero.
 fn is_valid_xid(number: u64) -> bool {
@@ -99,7 +99,7 @@ async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
             xids.extend(prepared.into_iter().map(|record| record.xid));
             return Ok(xids);
         }
-        gateway.config().clock.sleep(PENDING_PAUSE).await;
+        gateway.config().clock.sleep(PENDING_XID_POLL_INTERVAL).await;
     }
 }
 
@@ -134,7 +134,7 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
 /// Remembers how the transaction with this id has ended.
 pub(crate) fn record_outcome(gateway: &Gateway, xid: u64, committed: bool) {
     let mut outcomes = gateway.backends().outcomes.lock();
-    if outcomes.len() == MAX_OUTCOMES {
+    if outcomes.len() == MAX_CACHED_XID_STATUSES {
         outcomes.pop_front();
     }
     outcomes.push_back((xid, committed));

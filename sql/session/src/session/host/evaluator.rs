@@ -44,7 +44,7 @@ impl<'a> SessionEvaluator<'a> {
 impl Evaluator for SessionEvaluator<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut session = self.session.lock();
-        let schema_changes = session.names.schema_changes;
+        let schema_changes = session.name_resolution.schema_changes;
 
         let depth = self.run_as_role.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
         let value = session.with_runtime(expression.catalog(), HostScope::default(), |_, runtime| {
@@ -57,7 +57,7 @@ impl Evaluator for SessionEvaluator<'_> {
 
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
-        if session.names.schema_changes != schema_changes {
+        if session.name_resolution.schema_changes != schema_changes {
             return Err(SqlError::unsupported("a schema change by a function that another schema change calls"));
         }
         Ok(value)

@@ -27,7 +27,7 @@ pub struct HostState {
     catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
     /// Whether a function has called back into the session, for example to run a statement. If so, the settings
     /// captured at the start of the outer statement may be out of date.
-    has_requested: Cell<bool>,
+    has_reentered_session: Cell<bool>,
     /// The sequences that `nextval` in a writing query has looked up, checked and locked under `catalog`.
     sequences: RefCell<Vec<Sequence>>,
 }
@@ -65,7 +65,7 @@ impl SessionHost<'_> {
         // `work` may have changed the schema, the user or the settings, so drop what was cached.
         self.call_state.catalog.take();
         self.call_state.sequences.take();
-        self.call_state.has_requested.set(true);
+        self.call_state.has_reentered_session.set(true);
 
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
@@ -112,7 +112,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn transaction_start(&self) -> Option<i64> {
         // Only a procedure's COMMIT can have changed the start time since the statement began.
-        if !self.scope.may_commit || !self.call_state.has_requested.get() {
+        if !self.scope.may_commit || !self.call_state.has_reentered_session.get() {
             return None;
         }
         Some(self.session.borrow().view().shared_session_snapshot().transaction_start)
@@ -122,12 +122,12 @@ impl pg::Host for SessionHost<'_> {
         if let Ok(mut session) = self.session.try_borrow_mut()
             && session.transaction.routines.is_seeded
         {
-            session.transaction.note_lasting_effect();
+            session.transaction.note_irreversible_effect();
         }
     }
 
     fn value_settings(&self) -> Option<ValueSettings> {
-        if !self.call_state.has_requested.get() {
+        if !self.call_state.has_reentered_session.get() {
             return None;
         }
 
@@ -223,7 +223,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         self.forbid_speculation()?;
-        self.session.borrow_mut().transaction.note_lasting_effect();
+        self.session.borrow_mut().transaction.note_irreversible_effect();
         let sequence = self.usable_sequence(schema, sequence, SequenceUse::Set)?;
         let session = self.session.borrow();
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();

@@ -18,7 +18,7 @@ use planner::plan::{SystemRelation, SystemScan};
 use system::cluster::subscriptions;
 use table::reader::Reader;
 
-use self::nested_reads::{NestedReads, note_observation, only_reads};
+use self::nested_reads::{NestedReads, is_read_only_query, note_observation};
 use super::Session;
 use crate::session::functions::origins;
 
@@ -103,7 +103,7 @@ impl Session {
 
 impl Backend for SessionHost<'_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
-        if !self.scope.query.is_some_and(only_reads) {
+        if !self.scope.query.is_some_and(is_read_only_query) {
             note_observation();
         }
         self.guard.block_on(future)
@@ -148,15 +148,15 @@ impl Backend for SessionHost<'_> {
         }
 
         let is_direct = !scan.is_through_view && !self.scope.call.is_in_routine;
-        let lists_own_schema = session.settings.lists_own_schema(is_direct);
+        let shows_flaredb_schema = session.settings.shows_flaredb_schema(is_direct);
         let sequences = &session.backend.sequences;
-        let rows = system::reader::of_scan(scan, lists_own_schema, &snapshot, &session_snapshot, sequences, txn);
+        let rows = system::reader::of_scan(scan, shows_flaredb_schema, &snapshot, &session_snapshot, sequences, txn);
         self.guard.block_on(Box::pin(rows))?
     }
 
     fn distribution(&self) -> planner::plan::ColumnarMode {
         let session = self.session.borrow();
-        let value = session.settings.show(crate::session::settings::DISTRIBUTE);
+        let value = session.settings.show(crate::session::settings::DISTRIBUTE_SETTING);
         value.ok().and_then(planner::plan::ColumnarMode::parse).unwrap_or_default()
     }
 

@@ -17,7 +17,7 @@ use table::spill::{RecordCursor, RowStore};
 
 use super::{
     SessionHost,
-    nested_reads::{note_observation, only_reads},
+    nested_reads::{is_read_only_query, note_observation},
 };
 use crate::{
     plan::StatementPlan,
@@ -56,7 +56,7 @@ fn calls_procedure(statement: &pg::Statement) -> bool {
 
 impl SessionHost<'_> {
     /// Returns the statement text that lock views show for this session.
-    fn shown_text(&self) -> Arc<str> {
+    fn current_statement_text(&self) -> Arc<str> {
         self.scope
             .query
             .map_or_else(|| self.session.borrow().backend.current_query().into(), |query| Arc::clone(query.text()))
@@ -68,8 +68,9 @@ impl SessionHost<'_> {
 
     fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedPlans> {
         if nested.plans.get().is_none() {
-            let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
-                .map_err(outside)?;
+            let query =
+                CachedQuery::new(nested.statement.clone(), self.current_statement_text(), &self.function_catalog())
+                    .map_err(outside)?;
             let plans = NestedPlans { query, portal_plan: Cell::default() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
@@ -97,7 +98,7 @@ impl SessionHost<'_> {
     fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         self.forbid_speculation()?;
         let observe = || {
-            if !only_reads(query) {
+            if !is_read_only_query(query) {
                 note_observation();
             }
         };

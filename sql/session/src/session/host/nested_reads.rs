@@ -22,7 +22,7 @@ use crate::session::Session;
 
 /// How long reads may share a snapshot. A loop that polls a table without sleeping sees a commit at most this much
 /// later. A new snapshot costs about three round trips, until the own replicas can serve it.
-const SHARING_TIME: Duration = Duration::from_millis(50);
+const SHARED_SNAPSHOT_LIFETIME: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// The number of calls of [`note_observation`] on this session's thread.
@@ -36,7 +36,7 @@ pub(crate) fn note_observation() {
 }
 
 /// Returns whether a query neither changes nor locks rows.
-pub(crate) fn only_reads(query: &CachedQuery) -> bool {
+pub(crate) fn is_read_only_query(query: &CachedQuery) -> bool {
     !query.writes && !query.locks_rows
 }
 
@@ -65,7 +65,7 @@ impl SessionHost<'_> {
         scope: &CallScope,
     ) -> SqlResult<Option<Reader>> {
         let reader = match scope.snapshot() {
-            SnapshotChoice::Fresh if only_reads(query) => {
+            SnapshotChoice::Fresh if is_read_only_query(query) => {
                 Some(self.recent_reader(session)?.within(&session.transaction.fills).as_statement())
             }
             SnapshotChoice::Fresh => None,
@@ -98,7 +98,7 @@ impl SessionHost<'_> {
         }
 
         let (reader, _) = self.guard.block_on(session.transaction().reader())??;
-        let expires = now + SHARING_TIME;
+        let expires = now + SHARED_SNAPSHOT_LIFETIME;
         let observations = OBSERVATIONS.get();
         let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
         self.reads.shared_snapshot.replace(Some(Box::new(shared)));

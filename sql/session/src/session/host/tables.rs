@@ -26,7 +26,7 @@ use crate::session::{
     protocol::{portal::HoldState, portals::Portals, prepared_statements::PreparedStatements},
     settings::{
         Settings,
-        descriptions::{DESCRIBED, in_unit},
+        descriptions::{DESCRIBED, convert_to_unit},
     },
 };
 
@@ -56,7 +56,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
     for (name, value) in settings.all() {
         // Like PostgreSQL, omit the few settings that have no description.
         let Some(description) = DESCRIBED.get(&name.to_lowercase()) else { continue };
-        let in_own_unit = |value: &str| text(in_unit(value, description.unit));
+        let in_own_unit = |value: &str| text(convert_to_unit(value, description.unit));
         let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, in_own_unit);
         let is_changed = at_login.show(name).is_ok_and(|first| first != value);
         let source = if is_changed { "session" } else { settings.start_source(name) };
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn values_are_shown_in_the_settings_own_units() {
         let shown = [("4MB", "kB"), ("4GB", "8kB"), ("2s", "ms"), ("1min", "ms"), ("0", "ms"), ("1.1", ""), ("on", "")];
-        let shown = shown.map(|(value, unit)| in_unit(value, unit));
+        let shown = shown.map(|(value, unit)| convert_to_unit(value, unit));
         assert_eq!(shown, ["4096", "524288", "2000", "60000", "0", "1.1", "on"]);
     }
 }

@@ -37,7 +37,7 @@ use crate::session::{
 /// speed, so their errors may not name the function.
 const UNBATCHED_INSERTS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
-const MAX_ACTIONS: usize = 64;
+const MAX_CACHED_FK_ACTIONS: usize = 64;
 
 thread_local! {
     /// The session's cache of analysed foreign key actions (such as the DELETE of ON DELETE CASCADE), newest first.
@@ -198,8 +198,8 @@ fn prepare_fk_action(
         // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
         if has_rules_for(action, &parsed, &catalog) {
             let as_owner = pg::SessionSnapshot { schemas: Vec::new(), ..access.view().session_snapshot() };
-            let queries = rule_products(action, analyze(&as_owner)?, &catalog)?;
-            if lock_queries(access, &queries)? {
+            let queries = prepare_rewritten_fk_action(action, analyze(&as_owner)?, &catalog)?;
+            if lock_tables_of_queries(access, &queries)? {
                 return Ok(queries);
             }
             continue;
@@ -209,7 +209,7 @@ fn prepare_fk_action(
         let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
         ACTIONS.with_borrow_mut(|actions| {
             actions.retain(|cached| !is_same_action(cached));
-            actions.truncate(MAX_ACTIONS - 1);
+            actions.truncate(MAX_CACHED_FK_ACTIONS - 1);
             actions.insert(0, Arc::clone(&query));
         });
         if access.lock_query(&query)? {
@@ -219,7 +219,7 @@ fn prepare_fk_action(
 }
 
 /// Locks the tables of each query. Returns `false` as soon as one of them must be analysed again.
-fn lock_queries(access: &mut TransactionAccess<'_>, queries: &[Arc<CachedQuery>]) -> SqlResult<bool> {
+fn lock_tables_of_queries(access: &mut TransactionAccess<'_>, queries: &[Arc<CachedQuery>]) -> SqlResult<bool> {
     for query in queries {
         if !access.lock_query(query)? {
             return Ok(false);
@@ -236,7 +236,7 @@ fn has_rules_for(action: &foreign::Statement, parsed: &pg::ParsedStatement, cata
 
 /// Prepares the statements that rules have made of a foreign key action. Fails with XX000 if none is the action's own,
 /// as PostgreSQL does, and with 0A000 if policies could hide children from it.
-fn rule_products(
+fn prepare_rewritten_fk_action(
     action: &foreign::Statement,
     analysis: analyzer::Analysis,
     catalog: &Arc<CatalogSnapshot>,

@@ -16,7 +16,7 @@ use syntax::Command;
 use super::simple::{Queue, SimpleStatement};
 use crate::session::{
     ActiveWork, Session, Step,
-    query::run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, run_interruptible},
+    query::run::{INITIAL_RETRY_BACKOFF, MAX_RETRIES, MAX_RETRY_BACKOFF, run_interruptible},
     utility::ClassifiedStatement,
 };
 
@@ -66,7 +66,7 @@ impl Batch {
             buffered_steps: VecDeque::new(),
             buffered_rows: 0,
             retries: 0,
-            retry_backoff: FIRST_PAUSE,
+            retry_backoff: INITIAL_RETRY_BACKOFF,
             stage: BatchStage::Buffering,
         }))
     }
@@ -86,7 +86,7 @@ impl Batch {
         self.buffered_steps.clear();
         self.buffered_rows = 0;
         self.retries += 1;
-        self.retry_backoff = (self.retry_backoff * 2).min(MAX_PAUSE);
+        self.retry_backoff = (self.retry_backoff * 2).min(MAX_RETRY_BACKOFF);
         self.queue = Some(Box::new(Queue::from_statements(self.statements.clone())));
     }
 
@@ -108,7 +108,7 @@ impl Batch {
                     Ok(None) => self.stage = BatchStage::Ended(Ok(())),
                     Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
                         session.gateway.count_retry();
-                        session.end_implicit();
+                        session.abort_implicit_transaction();
                         session.rewind(&checkpoint);
 
                         let clock = Arc::clone(&session.gateway.config().clock);

@@ -12,13 +12,13 @@ pub(crate) struct RowBuffer {
     pub values: Vec<Value>,
     pub count: usize,
     bytes: usize,
-    discards: bool,
+    discards_rows: bool,
 }
 
 impl RowBuffer {
     /// Creates a buffer that only counts rows, for MOVE.
     pub fn discarding() -> Self {
-        RowBuffer { discards: true, ..RowBuffer::default() }
+        RowBuffer { discards_rows: true, ..RowBuffer::default() }
     }
 
     /// Creates an empty buffer in the memory of `values`.
@@ -30,7 +30,7 @@ impl RowBuffer {
     /// Adds a row. Returns whether the buffer can take another one.
     pub fn push(&mut self, row: impl Iterator<Item = Value>) -> bool {
         self.count += 1;
-        if !self.discards {
+        if !self.discards_rows {
             self.values.reserve(row.size_hint().0);
             for value in row {
                 self.bytes += size_of::<Value>() + value_bytes(&value);

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Maximum number of prepared statements of a session, and also of its portals.
-pub(crate) const MAX_NAMED: usize = 10_000;
+pub(crate) const MAX_STATEMENTS_OR_PORTALS: usize = 10_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedStatement {
@@ -184,7 +184,7 @@ impl Portal {
     }
 
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
-    pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
+    pub(crate) fn has_unfinished_scan_of(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
         let is_reading = matches!(&self.progress, PortalState::Running(running) if running.is_reading());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
@@ -361,11 +361,15 @@ pub(crate) fn no_portal_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
-/// Fails with 53400 if `count` has reached `MAX_NAMED`. `what` is "prepared statements" or "portals", for the message.
+/// Fails with 53400 if `count` has reached `MAX_STATEMENTS_OR_PORTALS`. `what` is "prepared statements" or "portals",
+/// for the message.
 pub(crate) fn check_named_limit(count: usize, what: &str) -> SqlResult<()> {
-    if count < MAX_NAMED {
+    if count < MAX_STATEMENTS_OR_PORTALS {
         return Ok(());
     }
-    Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, format!("a session has at most {MAX_NAMED} {what}"))
-        .with_hint("Close those that are not used any more."))
+    Err(SqlError::new(
+        SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+        format!("a session has at most {MAX_STATEMENTS_OR_PORTALS} {what}"),
+    )
+    .with_hint("Close those that are not used any more."))
 }

@@ -18,7 +18,7 @@ use crate::session::{
 
 /// After this many statements of one message the session yields to other tasks, since statements may finish without
 /// ever waiting.
-const STATEMENTS_AT_ONCE: usize = 64;
+const STATEMENTS_PER_YIELD: usize = 64;
 
 /// The execution state of a Query message.
 pub struct Queue {
@@ -177,7 +177,7 @@ impl Session {
         };
 
         queue.started_count += 1;
-        if queue.started_count.is_multiple_of(STATEMENTS_AT_ONCE) {
+        if queue.started_count.is_multiple_of(STATEMENTS_PER_YIELD) {
             yield_now().await;
         }
 
@@ -212,7 +212,7 @@ impl Session {
     }
 
     /// Rolls back the implicit transaction after an error in a Query message.
-    pub(crate) fn end_implicit(&mut self) {
+    pub(crate) fn abort_implicit_transaction(&mut self) {
         if !self.transaction.in_block() {
             self.portals.close_unheld();
             self.rollback();

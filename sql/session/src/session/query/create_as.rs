@@ -45,7 +45,7 @@ impl Session {
             self.transaction().admit_write("CREATE TABLE AS", false)?;
 
             let (create, types, params) = self.resolve_execute(create, types, params).await?;
-            let outcome = self.make_and_fill(&create, &types, &params, false).await?;
+            let outcome = self.create_and_fill_table(&create, &types, &params, false).await?;
             if single {
                 self.commit().await?;
             }
@@ -59,7 +59,7 @@ impl Session {
     }
 
     /// Creates the table or the materialized view, and inserts the query's rows.
-    pub(crate) async fn make_and_fill(
+    pub(crate) async fn create_and_fill_table(
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
@@ -185,11 +185,11 @@ pub(crate) fn allow_owner_to_fill(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {
-    const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
+    const REQUIRED_PRIVILEGES: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
     let catalog = access.snapshot();
     let table = Securable::table(catalog.relation(name)?);
     let protection = Protection::clone(&catalog.protection(&table));
-    if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
+    if catalog.held(protection.owner, &table).privileges & REQUIRED_PRIVILEGES == REQUIRED_PRIVILEGES {
         return Ok(None);
     }
 
@@ -206,7 +206,7 @@ pub(crate) fn set_protection(
         && let Some(pending) = &mut access.open(false)?.pending
     {
         Arc::make_mut(pending).protect(&table, protection);
-        access.names.schema_changes += 1;
+        access.name_resolution.schema_changes += 1;
     }
     Ok(())
 }

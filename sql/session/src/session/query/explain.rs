@@ -98,14 +98,14 @@ impl Session {
             // A key plan needs the values of its parameters.
             command if explain.is_generic => {
                 let inner = InnerStatement { command: without_key_plan(command), ..explain.inner.clone() };
-                Box::pin(self.explain_inner(&inner, types, &[], explain.options)).await
+                Box::pin(self.explain_inner_statement(&inner, types, &[], explain.options)).await
             }
-            _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
+            _ => self.explain_inner_statement(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
 
         // Unused sequence values are given back even if the statement has failed.
-        let cleanup = self.transaction().return_unused_values();
+        let cleanup = self.transaction().return_unused_sequence_values();
         let mut queries = queries?;
         cleanup?;
 
@@ -126,7 +126,7 @@ impl Session {
     }
 
     /// Produces the EXPLAIN output for an inner statement that is a query, DML, EXECUTE or DECLARE.
-    async fn explain_inner(
+    async fn explain_inner_statement(
         &mut self,
         inner: &InnerStatement,
         types: &[PgType],
@@ -176,7 +176,7 @@ impl Session {
 
         let (_, exists) = self.view().resolve_new_name(&create.table)?;
         if !explain.options.analyze && !exists {
-            return self.explain_inner(&inner, &types, &params, explain.options).await;
+            return self.explain_inner_statement(&inner, &types, &params, explain.options).await;
         }
 
         let name = self.create_result_table(&create, &types, is_view).await;
@@ -189,7 +189,7 @@ impl Session {
         let options = Options { analyze: create.with_data, ..explain.options };
 
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
-        let queries = self.explain_inner(&inner, &types, &params, options).await?;
+        let queries = self.explain_inner_statement(&inner, &types, &params, options).await?;
         set_protection(&mut self.transaction(), saved_protection)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
@@ -227,7 +227,8 @@ impl Session {
                 Some(("Planning Time", Property::Time(planning_time))),
                 options.analyze.then_some(("Execution Time", Property::Time(time))),
             ];
-            let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.changed_for_planner())));
+            let settings =
+                options.settings.then(|| ("Settings", Property::Pairs(self.settings.non_default_planner_settings())));
             let summary = summary.into_iter().flatten().filter(|_| options.summary);
             ExplainQuery { plan, summary: settings.into_iter().chain(summary).collect() }
         };

@@ -219,7 +219,7 @@ impl Session {
     ) -> SqlResult<Arc<CachedPlan>> {
         loop {
             let plan = self.choose_plan(query, parameters, options)?;
-            if plan.locks.is_empty() || self.transaction().lock_while_valid(query, &plan.locks)? {
+            if plan.locks.is_empty() || self.transaction().lock_unless_invalidated(query, &plan.locks)? {
                 return Ok(plan);
             }
 

@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// The number of rows that the planner assumes a client will fetch from a cursor.
-const CURSOR_ROWS: u64 = 1000;
+const EXPECTED_CURSOR_ROWS: u64 = 1000;
 /// `pg_type.oid` of aclitem and of its array, which have no binary form.
 const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
 
@@ -166,7 +166,7 @@ impl ExecutorRowSource {
 
     /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
     /// over if the position is in the first half of the rows behind it.
-    fn return_to(&mut self, session: &mut Session, position: u64, may_rewind: bool) -> SqlResult<()> {
+    fn seek_backward(&mut self, session: &mut Session, position: u64, may_rewind: bool) -> SqlResult<()> {
         if !self.is_reversible() {
             return self.rows.move_to(position);
         }
@@ -200,13 +200,13 @@ impl ExecutorRowSource {
                 return Ok(0);
             }
             CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
-                return self.return_to(session, position - 1, false).map(|()| 1);
+                return self.seek_backward(session, position - 1, false).map(|()| 1);
             }
             CursorMotion::By(count) => return Ok(count),
             CursorMotion::ToRelative(offset) => offset,
-            CursorMotion::To(0) => return self.return_to(session, 0, true).map(|()| 0),
+            CursorMotion::To(0) => return self.seek_backward(session, 0, true).map(|()| 0),
             CursorMotion::To(row @ 1..) if row as u64 <= position.max(self.rows.count()) => {
-                return self.return_to(session, row as u64 - 1, true).map(|()| 1);
+                return self.seek_backward(session, row as u64 - 1, true).map(|()| 1);
             }
             CursorMotion::To(row @ 1..) => row - position as i64,
             CursorMotion::To(from_end) => self.skip_rows(session, i64::MAX).map(|_| from_end)?,
@@ -235,7 +235,7 @@ impl ExecutorRowSource {
         let Some(mut running) = self.running.take() else { return Ok(()) };
         running.fetch_rows(session, |executor, _| self.rows.store(executor.row()).map(|()| true))?;
         running.finish(session)?;
-        session.transaction().return_unused_values()?;
+        session.transaction().return_unused_sequence_values()?;
         session.transaction.check_schema_current(&session.catalog)
     }
 
@@ -275,7 +275,7 @@ impl Portal {
     /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
     /// ignored, so that the same cached plan serves every limit.
     fn expected_row_demand(&self) -> Demand {
-        if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
+        if self.cursor.is_some() { Demand::About(EXPECTED_CURSOR_ROWS) } else { Demand::All }
     }
 }
 
@@ -492,7 +492,7 @@ impl Session {
 
 impl TransactionAccess<'_> {
     /// Gives back the sequence values that the statement has reserved in advance but not used.
-    pub(crate) fn return_unused_values(&self) -> SqlResult<()> {
+    pub(crate) fn return_unused_sequence_values(&self) -> SqlResult<()> {
         self.guard().block_on(self.backend.sequences.give_back())
     }
 }

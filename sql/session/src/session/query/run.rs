@@ -40,12 +40,12 @@ use crate::{
 
 /// Maximum retries of a single statement after conflicts, before the error goes to the client.
 pub(crate) const MAX_RETRIES: u32 = 100;
-/// First pause before a retry; it doubles up to [`MAX_PAUSE`].
-pub(crate) const FIRST_PAUSE: Duration = Duration::from_micros(500);
+/// First pause before a retry; it doubles up to [`MAX_RETRY_BACKOFF`].
+pub(crate) const INITIAL_RETRY_BACKOFF: Duration = Duration::from_micros(500);
 /// Maximum retries after conflicts for multi-step DDL, such as CREATE TABLE AS, outside of a transaction block.
-const STEP_RETRIES: u32 = 3;
+const MAX_MULTI_STEP_DDL_RETRIES: u32 = 3;
 /// The longest pause before a statement is retried after a conflict.
-pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The number of rows after which a simple range scan moves from the async task to the session's dedicated thread.
 /// There, admission control limits its CPU use.
@@ -107,7 +107,9 @@ impl Session {
         let mut retries = 0;
         loop {
             match (self.start_command(portal, single).await, &checkpoint) {
-                (Err(error), Some(checkpoint)) if self.transaction.may_retry(&error) && retries < STEP_RETRIES => {
+                (Err(error), Some(checkpoint))
+                    if self.transaction.may_retry(&error) && retries < MAX_MULTI_STEP_DDL_RETRIES =>
+                {
                     retries += 1;
                     self.rewind(checkpoint);
                 }
@@ -179,7 +181,7 @@ impl Session {
                 }
                 PlanKind::Fetch(fetch) => {
                     let started = self.run_fetch(&fetch);
-                    self.transaction().return_unused_values().and(started)
+                    self.transaction().return_unused_sequence_values().and(started)
                 }
                 PlanKind::Key(_) | PlanKind::Query(_) => {
                     Err(SqlError::internal("a statement about rows among the commands"))
@@ -227,7 +229,7 @@ impl Session {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let checkpoint = single.then(|| self.checkpoint());
         let mut retries = 0;
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_RETRY_BACKOFF;
         loop {
             let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
@@ -259,7 +261,7 @@ impl Session {
                 Ok(())
             })
             .await?;
-            pause = (pause * 2).min(MAX_PAUSE);
+            pause = (pause * 2).min(MAX_RETRY_BACKOFF);
         }
     }
 
@@ -301,7 +303,7 @@ impl Session {
 
         // Unused sequence values are given back even after an error, which then takes precedence.
         if matches!(plan.kind, PlanKind::Query(_)) {
-            let cleanup = self.transaction().return_unused_values();
+            let cleanup = self.transaction().return_unused_sequence_values();
             started = started.and_then(|running| cleanup.map(|()| running));
         }
 
@@ -612,7 +614,8 @@ impl Session {
                     // A statement that may not go on at once gives back its unused sequence values.
                     let pauses = fetch_outcome.is_err() || running.is_drained || max_rows.is_some();
                     let access = self.transaction();
-                    let follow_up = if pauses { access.return_unused_values() } else { access.guard().check(0) };
+                    let follow_up =
+                        if pauses { access.return_unused_sequence_values() } else { access.guard().check(0) };
                     fetch_outcome?;
                     follow_up?;
                 }

@@ -73,7 +73,7 @@ const UNITS: [(&str, f64); 13] = [
 ];
 
 /// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
-pub(crate) fn in_unit(value: &str, unit: &str) -> String {
+pub(crate) fn convert_to_unit(value: &str, unit: &str) -> String {
     let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map(|(_, size)| size);
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
     let value_unit = value[digits.len()..].trim();
@@ -135,7 +135,7 @@ pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
 }
 
 /// Adds the values that an enum setting accepts to the error about an invalid one.
-pub(crate) fn with_choices(name: &str, error: SqlError) -> SqlError {
+pub(crate) fn with_allowed_values_hint(name: &str, error: SqlError) -> SqlError {
     match DESCRIBED.get(&name.to_lowercase()).map(|description| description.rest[4].1.trim_matches(['{', '}'])) {
         None | Some("") => error,
         Some(choices) => error.with_hint(format!("Available values: {}.", choices.replace(',', ", "))),

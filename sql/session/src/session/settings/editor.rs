@@ -7,7 +7,7 @@ use gateway::config::{ClientAccess, Startup};
 use pg::settings::SetStatement;
 
 use super::{
-    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH, default_of_ignored, descriptions::flags_of,
+    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH_CONFIG_SETTING, default_of_ignored, descriptions::flags_of,
     identity::text_search_configuration, identity_setting, ignored_settings::parse_bool, start_options,
     values::parse_seed,
 };
@@ -60,7 +60,7 @@ impl SettingsEditor<'_> {
         if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
             self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
-            self.names.schema_changes += 1;
+            self.name_resolution.schema_changes += 1;
         }
     }
 
@@ -109,7 +109,7 @@ impl SettingsEditor<'_> {
         self.view().check_setting(name, self.settings.session_roles().user)?;
 
         let configuration = match value {
-            Some(value) if name.eq_ignore_ascii_case(TEXT_SEARCH) => {
+            Some(value) if name.eq_ignore_ascii_case(TEXT_SEARCH_CONFIG_SETTING) => {
                 Some(text_search_configuration(&self.snapshot(), value)?)
             }
             _ => None,
@@ -121,7 +121,7 @@ impl SettingsEditor<'_> {
         }
 
         if !local {
-            self.settings.keep_after_frames(name);
+            self.settings.keep_after_function_exit(name);
         }
         if let Some(value) = value {
             self.note_ignored_setting(name, value);
@@ -148,7 +148,7 @@ impl SettingsEditor<'_> {
         self.transaction.update_timer(self.settings, self.gateway, self.backend);
         // Names may resolve differently under another role or search path.
         if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
-            self.names.schema_changes += 1;
+            self.name_resolution.schema_changes += 1;
         }
 
         if !local {
@@ -164,12 +164,12 @@ impl SettingsEditor<'_> {
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
             self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-            self.transaction.note_lasting_effect();
+            self.transaction.note_irreversible_effect();
         }
     }
 
     pub(crate) fn reset_all(&mut self) {
-        self.names.schema_changes += 1;
+        self.name_resolution.schema_changes += 1;
         self.transaction.save_settings(self.settings);
         if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(self.settings);

@@ -14,7 +14,7 @@ use catalog::{
 };
 use pg::settings::Assignment;
 
-use super::{ROLE, SessionIdentity, Settings, TEXT_SEARCH, identity_setting, needs_superuser};
+use super::{ROLE, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, identity_setting, needs_superuser};
 use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
 impl Transaction {
@@ -22,7 +22,7 @@ impl Transaction {
     pub(crate) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
         pg::Builtin::seed_random(seed)?;
         self.routines.is_seeded = true;
-        self.note_lasting_effect();
+        self.note_irreversible_effect();
         Ok(())
     }
 }
@@ -120,7 +120,9 @@ impl SettingsEditor<'_> {
             self.view().check_setting(name, user.unwrap_or(catalog.user()))?;
             match identity_setting(name) {
                 Some(setting) => identities.push((setting, value)),
-                None if name == TEXT_SEARCH => values.push((name, text_search_configuration(&self.snapshot(), value)?)),
+                None if name == TEXT_SEARCH_CONFIG_SETTING => {
+                    values.push((name, text_search_configuration(&self.snapshot(), value)?))
+                }
                 None => values.push((name, value.to_owned())),
             }
         }
@@ -156,7 +158,7 @@ impl SettingsEditor<'_> {
 
             let (kind, lookup) = match identity_setting(&name) {
                 Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
-                None if name == TEXT_SEARCH => {
+                None if name == TEXT_SEARCH_CONFIG_SETTING => {
                     ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
                 }
                 None => {
@@ -211,7 +213,7 @@ pub(in crate::session) fn text_search_configuration(catalog: &CatalogSnapshot, n
 }
 
 /// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
-pub(crate) fn check_signal(catalog: &CatalogSnapshot, target: &str, terminate: bool) -> SqlResult<()> {
+pub(crate) fn check_signal_privilege(catalog: &CatalogSnapshot, target: &str, terminate: bool) -> SqlResult<()> {
     let (verb, noun, participle) =
         if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
     let acts_as = |role: u32| catalog.acts_as(catalog.user(), role);

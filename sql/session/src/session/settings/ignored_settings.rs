@@ -8,7 +8,7 @@
 use std::sync::LazyLock;
 
 /// Boolean settings, as `name=default`.
-const SWITCHES: &str = "\
+const BOOL_SETTINGS: &str = "\
     debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off enable_async_append=on \
     enable_bitmapscan=on enable_gathermerge=on enable_hashagg=on enable_hashjoin=on enable_incremental_sort=on \
     enable_indexonlyscan=on enable_indexscan=on enable_material=on enable_memoize=on enable_mergejoin=on enable_nestloop=on \
@@ -21,7 +21,7 @@ const SWITCHES: &str = "\
     enable_self_join_elimination=on log_lock_failures=off md5_password_warnings=on track_cost_delay_timing=off vacuum_truncate=on";
 
 /// Numeric settings with an optional unit, as `name=default`.
-const AMOUNTS: &str = "\
+const NUMERIC_SETTINGS: &str = "\
     backend_flush_after=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
     cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 \
     effective_cache_size=4GB effective_io_concurrency=16 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
@@ -39,7 +39,7 @@ const AMOUNTS: &str = "\
     vacuum_max_eager_freeze_failure_rate=0.03";
 
 /// Enum settings, as `name=default:allowed,values`.
-const WORDS: &str = "\
+const ENUM_SETTINGS: &str = "\
     compute_query_id=auto:auto,regress,on,off constraint_exclusion=partition:partition,on,off \
     default_toast_compression=pglz:pglz,lz4 debug_parallel_query=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
@@ -49,13 +49,13 @@ const WORDS: &str = "\
     wal_compression=off:pglz,lz4,zstd,on,off";
 
 /// String settings, as `name=default`.
-const TEXTS: &str = "\
+const STRING_SETTINGS: &str = "\
     backtrace_functions= dynamic_library_path=$libdir local_preload_libraries= session_preload_libraries= temp_tablespaces= \
     wal_consistency_checking=";
 
 /// Settings of a PostgreSQL server that no session can change, as `name=value`. Monitoring and migration tools read
 /// them. Those that announce a facility, such as `wal_level` and `fsync`, say whether FlareDB has it.
-const SERVER: &str = "\
+const READ_ONLY_SETTINGS: &str = "\
     archive_command= archive_mode=off archive_timeout=0 autovacuum=on autovacuum_analyze_scale_factor=0.1 \
     autovacuum_analyze_threshold=50 autovacuum_freeze_max_age=200000000 autovacuum_max_workers=3 \
     autovacuum_multixact_freeze_max_age=400000000 autovacuum_naptime=1min autovacuum_vacuum_cost_delay=2ms \
@@ -103,11 +103,11 @@ static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
         (default, ValueType::Word(words.split(',').collect()))
     };
 
-    let mut all: Vec<IgnoredSetting> = read(SWITCHES, |rest| (rest, ValueType::Switch))
-        .chain(read(AMOUNTS, |rest| (rest, ValueType::Amount)))
-        .chain(read(WORDS, words))
-        .chain(read(TEXTS, |rest| (rest, ValueType::Text)))
-        .chain(read(SERVER, |rest| (rest, ValueType::Fixed)))
+    let mut all: Vec<IgnoredSetting> = read(BOOL_SETTINGS, |rest| (rest, ValueType::Switch))
+        .chain(read(NUMERIC_SETTINGS, |rest| (rest, ValueType::Amount)))
+        .chain(read(ENUM_SETTINGS, words))
+        .chain(read(STRING_SETTINGS, |rest| (rest, ValueType::Text)))
+        .chain(read(READ_ONLY_SETTINGS, |rest| (rest, ValueType::Fixed)))
         .collect();
     all.sort_by_key(|setting| setting.name);
     all

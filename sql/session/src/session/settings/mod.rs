@@ -34,11 +34,11 @@ use table::write::Isolation;
 
 use self::{
     connection_settings::ConnectionSettings,
-    descriptions::{DESCRIBED, canonical_amount, flags_of, in_unit, with_choices},
+    descriptions::{DESCRIBED, canonical_amount, convert_to_unit, flags_of, with_allowed_values_hint},
     ignored_settings::IgnoredSetting,
     log_settings::{LogSettings, TRACE_SAMPLE_RATE},
     values::{
-        cannot_change_error, canonical_date_style, check_custom_name, check_threshold, date_format, duration,
+        cannot_change_error, canonical_date_style, check_custom_name, check_fraction, date_format, duration,
         format_duration, interval_style, invalid_value_error, is_custom_name, parse_seed, parse_timeout,
         unknown_setting_error,
     },
@@ -48,7 +48,7 @@ pub(super) use self::system::SystemAssignment;
 
 pub use pg::session_snapshot::SERVER_VERSION;
 /// Maximum number of custom settings, such as `app.user`, in a session.
-const MAX_CUSTOM: usize = 1000;
+const MAX_CUSTOM_SETTINGS: usize = 1000;
 
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ const fn define(name: &'static str, default: &'static str, kind: SettingKind, re
 }
 
 /// The built-in settings, under PostgreSQL's spelling of their names.
-const ROWS: &[SettingDefinition] = &[
+const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define("application_name", "", SettingKind::Free, true),
     define("client_encoding", "UTF8", SettingKind::Encoding, true),
     define("DateStyle", "ISO, MDY", SettingKind::DateStyle, true),
@@ -129,20 +129,20 @@ const ROWS: &[SettingDefinition] = &[
     define("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
     define("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
     define(SEARCH_PATH, "\"$user\", public", SettingKind::SearchPath, true),
-    define(TEXT_SEARCH, pg::languages::DEFAULT, SettingKind::TextSearch, false),
+    define(TEXT_SEARCH_CONFIG_SETTING, pg::languages::DEFAULT, SettingKind::TextSearch, false),
     define("statement_timeout", "0", SettingKind::Duration, false),
     define("lock_timeout", "0", SettingKind::Duration, false),
     define("idle_in_transaction_session_timeout", "0", SettingKind::Duration, false),
     define("transaction_timeout", "0", SettingKind::Duration, false),
     define("idle_session_timeout", "0", SettingKind::Duration, false),
     define("wal_sender_timeout", "1min", SettingKind::Duration, false),
-    define("client_min_messages", "notice", SettingKind::OneOf(MESSAGES), false),
-    define("default_transaction_isolation", "read committed", SettingKind::OneOf(LEVELS), false),
-    define("transaction_isolation", "read committed", SettingKind::OneOf(LEVELS), false),
+    define("client_min_messages", "notice", SettingKind::OneOf(MESSAGE_LEVELS), false),
+    define("default_transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
+    define("transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
     define("transaction_read_only", "off", BOOL, false),
     define("transaction_deferrable", "off", BOOL, false),
     define("default_transaction_deferrable", "off", BOOL, false),
-    define("synchronous_commit", "on", SettingKind::OneOf(values::COMMIT_LEVELS), false),
+    define("synchronous_commit", "on", SettingKind::OneOf(values::SYNCHRONOUS_COMMIT_LEVELS), false),
     define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
     define("row_security", "on", BOOL, false),
     define("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
@@ -168,7 +168,7 @@ const ROWS: &[SettingDefinition] = &[
     define("superuser_reserved_connections", "3", SettingKind::Fixed, false),
     define("port", "5432", SettingKind::Fixed, false),
     define("ssl", "off", SettingKind::Fixed, false),
-    define(MAX_PREPARED, "1000", SettingKind::Fixed, false),
+    define(MAX_PREPARED_XACTS_SETTING, "1000", SettingKind::Fixed, false),
     define("block_size", "8192", SettingKind::Fixed, false),
     define("synchronize_seqscans", "on", BOOL, false),
     define("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
@@ -188,9 +188,9 @@ const ROWS: &[SettingDefinition] = &[
     define("lc_monetary", "C", SettingKind::CLocale, false),
     define("lc_numeric", "C", SettingKind::CLocale, false),
     define("lc_time", "C", SettingKind::CLocale, false),
-    define(READ_FROM, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
-    define(COLUMNAR, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
-    define(DISTRIBUTE, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    define(READ_FROM_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
+    define(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    define(DISTRIBUTE_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     schema_listing::DEFINITION,
     define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
@@ -218,13 +218,16 @@ const ROWS: &[SettingDefinition] = &[
     system::define_cron(pg::extensions::pg_cron::TIME_ZONE),
 ];
 
-/// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
-const IGNORED: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
+/// The settings in [`BUILTIN_SETTINGS`] that are accepted but have no effect. The module `ignored_settings` lists more
+/// of them.
+const NO_EFFECT_SETTINGS: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
     match slot_of(name).ok()? {
-        SettingSlot::BuiltIn(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
+        SettingSlot::BuiltIn(at) => {
+            NO_EFFECT_SETTINGS.contains(&BUILTIN_SETTINGS[at].name).then_some(BUILTIN_SETTINGS[at].default)
+        }
         SettingSlot::Ignored(ignored) => Some(ignored.default),
         SettingSlot::Custom(_) => None,
     }
@@ -252,7 +255,7 @@ pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
 /// The setting with the schemas in which unqualified names are resolved.
 pub(super) const SEARCH_PATH: &str = "search_path";
 /// The setting with the default text search configuration.
-pub(super) const TEXT_SEARCH: &str = "default_text_search_config";
+pub(super) const TEXT_SEARCH_CONFIG_SETTING: &str = "default_text_search_config";
 /// The setting with the length of the lists of values that ANALYZE collects.
 pub(super) const STATISTICS_TARGET: &str = "default_statistics_target";
 /// The setting that says how long a transaction keeps the cumulative statistics that it has read.
@@ -260,20 +263,20 @@ pub(super) const FETCH_CONSISTENCY: &str = "stats_fetch_consistency";
 /// The setting whose assignment calls `setseed`.
 pub(super) const SEED: &str = "seed";
 /// The setting that limits the prepared transactions of the cluster. Only ALTER SYSTEM changes it.
-pub(super) const MAX_PREPARED: &str = "max_prepared_transactions";
+pub(super) const MAX_PREPARED_XACTS_SETTING: &str = "max_prepared_transactions";
 /// A setting that old dumps turn off.
 const WITH_OIDS: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
-const READ_FROM: &str = "flaredb.read_from";
+const READ_FROM_SETTING: &str = "flaredb.read_from";
 /// The settings that control which parts of a query run in the columnar engine, and which of those on several nodes.
-const COLUMNAR: &str = "flaredb.columnar";
-pub(crate) const DISTRIBUTE: &str = "flaredb.distribute";
+const COLUMNAR_SETTING: &str = "flaredb.columnar";
+pub(crate) const DISTRIBUTE_SETTING: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
 const ANALYSIS_SETTINGS: [&str; 8] = [
     "TimeZone",
     "DateStyle",
     "IntervalStyle",
-    TEXT_SEARCH,
+    TEXT_SEARCH_CONFIG_SETTING,
     "bytea_output",
     "extra_float_digits",
     "xmlbinary",
@@ -282,10 +285,11 @@ const ANALYSIS_SETTINGS: [&str; 8] = [
 
 const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
 /// The values of `client_min_messages`, from the least to the most severe.
-const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+const MESSAGE_LEVELS: &[&str] =
+    &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
 /// A value of `client_min_messages` that PostgreSQL accepts without listing it. It lets notices through, but no logs.
-const INFO: &str = "info";
-const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
+const INFO_LEVEL: &str = "info";
+const ISOLATION_LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -379,12 +383,13 @@ struct FunctionFrame {
     is_restricted: bool,
 }
 
-/// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
+/// The values of the built-in settings by their index in [`BUILTIN_SETTINGS`], and those of custom settings such as
+/// `app.user`.
 #[derive(Clone, Debug)]
 struct StoredValues {
     builtin: Vec<String>,
     /// Whether each of `builtin` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
-    assigned: [bool; ROWS.len()],
+    assigned: [bool; BUILTIN_SETTINGS.len()],
     custom: BTreeMap<String, String>,
     identity: SessionIdentity,
 }
@@ -444,7 +449,7 @@ impl Values {
 
 /// Where a setting's value is stored.
 enum SettingSlot {
-    /// A built-in setting, with its index in [`ROWS`].
+    /// A built-in setting, with its index in [`BUILTIN_SETTINGS`].
     BuiltIn(usize),
     /// A custom setting, with its dotted name in lower case.
     Custom(String),
@@ -453,7 +458,7 @@ enum SettingSlot {
 }
 
 static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
-    LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
+    LazyLock::new(|| BUILTIN_SETTINGS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
 fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     // `SET TIME ZONE` and old clients spell this name differently.
@@ -463,7 +468,7 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
 
     // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
     let at = POSITIONS.get(name).copied();
-    if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
+    if let Some(at) = at.or_else(|| BUILTIN_SETTINGS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
         return Ok(SettingSlot::BuiltIn(at));
     }
 
@@ -480,10 +485,10 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
 
 impl Default for Settings {
     fn default() -> Self {
-        let default = |name: &str| ROWS[POSITIONS[name]].default;
+        let default = |name: &str| BUILTIN_SETTINGS[POSITIONS[name]].default;
         let values = Arc::new(StoredValues {
-            builtin: ROWS.iter().map(|row| row.default.to_owned()).collect(),
-            assigned: [false; ROWS.len()],
+            builtin: BUILTIN_SETTINGS.iter().map(|row| row.default.to_owned()).collect(),
+            assigned: [false; BUILTIN_SETTINGS.len()],
             custom: BTreeMap::new(),
             identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
@@ -648,7 +653,7 @@ impl Settings {
     }
 
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
-    pub(super) fn keep_after_frames(&mut self, name: &str) {
+    pub(super) fn keep_after_function_exit(&mut self, name: &str) {
         for frame in &mut self.frames {
             frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
             if identity_setting(name).is_some() {
@@ -665,14 +670,14 @@ impl Settings {
 
     /// Returns the name and value of each setting that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
-        let reported = ROWS.iter().zip(&self.values.builtin).filter(|(row, _)| row.reported);
+        let reported = BUILTIN_SETTINGS.iter().zip(&self.values.builtin).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
 
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
     pub(super) fn spelling(&self, name: &str) -> String {
         match slot_of(name) {
-            Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name.to_owned(),
+            Ok(SettingSlot::BuiltIn(at)) => BUILTIN_SETTINGS[at].name.to_owned(),
             Ok(SettingSlot::Ignored(ignored)) => ignored.name.to_owned(),
             Ok(SettingSlot::Custom(key)) => self.spellings.get(&key).cloned().unwrap_or(key),
             Err(_) => name.to_lowercase(),
@@ -704,7 +709,7 @@ impl Settings {
 
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let rows = ROWS.iter().zip(&self.values.builtin).map(|(row, value)| (row.name, value.as_str()));
+        let rows = BUILTIN_SETTINGS.iter().zip(&self.values.builtin).map(|(row, value)| (row.name, value.as_str()));
         let ignored = |ignored: &'static IgnoredSetting| {
             (ignored.name, self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
         };
@@ -717,10 +722,11 @@ impl Settings {
     }
 
     /// Returns the settings that EXPLAIN (SETTINGS) lists: those of the planner that do not have their defaults.
-    pub(super) fn changed_for_planner(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn non_default_planner_settings(&self) -> Vec<(&'static str, String)> {
         let default = Settings::default();
         let is_listed = |name: &str, value: &str| {
-            (name == COLUMNAR || flags_of(name).any(|flag| flag == "EXPLAIN")) && default.show(name).ok() != Some(value)
+            (name == COLUMNAR_SETTING || flags_of(name).any(|flag| flag == "EXPLAIN"))
+                && default.show(name).ok() != Some(value)
         };
         self.all()
             .filter(|(name, value)| is_listed(name, value))
@@ -743,7 +749,7 @@ impl Settings {
         check_custom_name(name, self.reserves_plpgsql)?;
         match slot_of(name)? {
             SettingSlot::BuiltIn(at) => {
-                let value = self.canonical_value(&ROWS[at], value)?;
+                let value = self.canonical_value(&BUILTIN_SETTINGS[at], value)?;
                 if !self.values.assigned[at] {
                     Arc::make_mut(&mut self.values).assigned[at] = true;
                 }
@@ -756,8 +762,8 @@ impl Settings {
                 Ok(None)
             }
             SettingSlot::Custom(key) => {
-                if self.values.custom.len() >= MAX_CUSTOM && !self.values.custom.contains_key(&key) {
-                    let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
+                if self.values.custom.len() >= MAX_CUSTOM_SETTINGS && !self.values.custom.contains_key(&key) {
+                    let message = format!("a session has at most {MAX_CUSTOM_SETTINGS} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
 
@@ -767,7 +773,7 @@ impl Settings {
                         .with_hint("Available values: error, use_variable, use_column."));
                 }
                 if pg::extensions::default_setting(&key).is_some() {
-                    check_threshold(&key, value)?;
+                    check_fraction(&key, value)?;
                 }
 
                 self.store_custom(key, name, value.to_owned());
@@ -777,7 +783,7 @@ impl Settings {
             SettingSlot::Ignored(ignored) => {
                 let value = ignored
                     .canonical_value(value)
-                    .ok_or_else(|| with_choices(ignored.name, invalid_value_error(ignored.name, value)))?;
+                    .ok_or_else(|| with_allowed_values_hint(ignored.name, invalid_value_error(ignored.name, value)))?;
                 let value = canonical_amount(ignored.name, &value)?;
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
                 self.share_custom_settings();
@@ -797,7 +803,9 @@ impl Settings {
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
         match slot_of(name)? {
-            SettingSlot::BuiltIn(at) if ROWS[at].kind == SettingKind::Fixed => Err(cannot_change_error(ROWS[at].name)),
+            SettingSlot::BuiltIn(at) if BUILTIN_SETTINGS[at].kind == SettingKind::Fixed => {
+                Err(cannot_change_error(BUILTIN_SETTINGS[at].name))
+            }
             SettingSlot::Ignored(ignored) if ignored.is_read_only() => Err(cannot_change_error(ignored.name)),
             SettingSlot::BuiltIn(at) => Ok(self.restore_one(&Arc::clone(&self.reset_values), at)),
             SettingSlot::Custom(key) => {
@@ -867,9 +875,11 @@ impl Settings {
 
     /// Returns whether `client_min_messages` lets a message of this severity through.
     pub fn shows_severity(&self, severity: Severity) -> bool {
-        let threshold =
-            self.show("client_min_messages").ok().map(|threshold| if threshold == INFO { "notice" } else { threshold });
-        let threshold = threshold.and_then(|threshold| MESSAGES.iter().position(|level| *level == threshold));
+        let threshold = self
+            .show("client_min_messages")
+            .ok()
+            .map(|threshold| if threshold == INFO_LEVEL { "notice" } else { threshold });
+        let threshold = threshold.and_then(|threshold| MESSAGE_LEVELS.iter().position(|level| *level == threshold));
         let severity_name = match severity {
             Severity::Debug => "debug1",
             Severity::Log => "log",
@@ -877,15 +887,15 @@ impl Settings {
             Severity::Warning => "warning",
             Severity::Info | Severity::Error | Severity::Fatal => return true,
         };
-        threshold <= MESSAGES.iter().position(|level| *level == severity_name)
+        threshold <= MESSAGE_LEVELS.iter().position(|level| *level == severity_name)
     }
 
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
     /// without access to the session can read them.
     fn share_custom_settings(&mut self) {
         let mut all = self.values.custom.clone();
-        let of_xml =
-            ["xmlbinary", "xmloption"].map(|name| (&ROWS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
+        let of_xml = ["xmlbinary", "xmloption"]
+            .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
         let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
 
@@ -901,7 +911,8 @@ impl Settings {
         self.store(POSITIONS["lc_ctype"], locale.ctype);
     }
 
-    /// Stores the valid value of the built-in setting at this index of [`ROWS`], and updates what is derived from it.
+    /// Stores the valid value of the built-in setting at this index of [`BUILTIN_SETTINGS`], and updates what is
+    /// derived from it.
     /// Returns the change if ParameterStatus reports this setting.
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.builtin[at] == value {
@@ -910,13 +921,13 @@ impl Settings {
 
         Arc::make_mut(&mut self.values).builtin[at] = value;
         self.generation += 1;
-        if ANALYSIS_SETTINGS.contains(&ROWS[at].name) {
+        if ANALYSIS_SETTINGS.contains(&BUILTIN_SETTINGS[at].name) {
             self.analysis_key = self.values.analysis_key();
         }
 
         let value = self.values.builtin[at].clone();
-        self.update_parsed(ROWS[at].name, &value);
-        ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value))
+        self.update_parsed(BUILTIN_SETTINGS[at].name, &value);
+        BUILTIN_SETTINGS[at].reported.then(|| (BUILTIN_SETTINGS[at].name.to_owned(), value))
     }
 
     /// Updates the typed copy of the built-in setting `name`, if it has one, after its text has become `value`.
@@ -945,7 +956,7 @@ impl Settings {
             }
             "default_transaction_deferrable" => self.parsed.default_deferrable = value == "on",
             "default_transaction_read_only" => self.parsed.default_read_only = value == "on",
-            COLUMNAR => self.parsed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
+            COLUMNAR_SETTING => self.parsed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
             "plan_cache_mode" => {
                 self.parsed.plan_cache_mode = match value {
                     "force_generic_plan" => PlanCacheMode::ForceGeneric,
@@ -961,10 +972,10 @@ impl Settings {
                     _ => TrackFunctions::None,
                 }
             }
-            READ_FROM => self.parsed.reads_nearest = value == "nearest",
+            READ_FROM_SETTING => self.parsed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
-            TEXT_SEARCH => self.format.text_search = value.into(),
+            TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
             "xmlbinary" | "xmloption" => self.share_custom_settings(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
@@ -1009,7 +1020,7 @@ impl Settings {
                     (_, "debug") => "debug2",
                     (_, other) => other,
                 };
-                if !words.contains(&word) && (words, word) != (MESSAGES, INFO) {
+                if !words.contains(&word) && (words, word) != (MESSAGE_LEVELS, INFO_LEVEL) {
                     let hint = format!("Available values: {}.", words.join(", "));
                     return Err(if row.kind == BOOL { invalid() } else { invalid().with_hint(hint) });
                 }
@@ -1035,13 +1046,13 @@ impl Settings {
             }
             SettingKind::SocketOption => {
                 let unit = DESCRIBED.get(row.name).map_or("", |description| description.unit);
-                let number = in_unit(&canonical_amount(row.name, value.trim())?, unit);
+                let number = convert_to_unit(&canonical_amount(row.name, value.trim())?, unit);
                 if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
             }
             SettingKind::BytesOrUnlimited => {
                 log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
             }
-            SettingKind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
+            SettingKind::Fraction => check_fraction(row.name, value).map(|()| value.trim().to_owned())?,
             SettingKind::TimeZone => time_zone::canonical_name(value)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             SettingKind::SearchPath if oids::is_list(value) => value.to_owned(),

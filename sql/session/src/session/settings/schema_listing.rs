@@ -6,15 +6,15 @@
 
 use super::{SettingDefinition, SettingKind, Settings, define};
 
-const NAME: &str = "flaredb.list_schema";
+const LIST_SCHEMA_SETTING: &str = "flaredb.list_schema";
 
 pub(super) const DEFINITION: SettingDefinition =
-    define(NAME, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
+    define(LIST_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
 
 impl Settings {
     /// Returns whether a scan of a system table sees the schema `flaredb`. `is_direct` says that the client's own
     /// statement names the table, and not a view or a function.
-    pub(crate) fn lists_own_schema(&self, is_direct: bool) -> bool {
+    pub(crate) fn shows_flaredb_schema(&self, is_direct: bool) -> bool {
         let value_of = |name: &str| self.show(name).unwrap_or_default();
 
         // pg_dump turns this restriction on. A dump with the schema could not be restored.
@@ -22,7 +22,7 @@ impl Settings {
             return false;
         }
 
-        match value_of(NAME) {
+        match value_of(LIST_SCHEMA_SETTING) {
             "on" => true,
             "auto" => is_direct && value_of("application_name") == "psql",
             _ => false,

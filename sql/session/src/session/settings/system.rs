@@ -11,8 +11,8 @@ use pg::extensions::pg_cron;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    IGNORED, MAX_PREPARED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, slot_of,
-    values::duration_or_off,
+    BUILTIN_SETTINGS, MAX_PREPARED_XACTS_SETTING, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingSlot,
+    Settings, StoredValues, slot_of, values::duration_or_off,
 };
 use crate::session::functions::is_transaction_mode;
 
@@ -36,9 +36,9 @@ impl SettingDefinition {
     /// nor those that belong to one transaction or to one client's byte stream.
     fn is_system_wide(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || [KEEP_TIME, MAX_PREPARED].contains(&self.name)
+            || [KEEP_TIME, MAX_PREPARED_XACTS_SETTING].contains(&self.name)
             || cron_kind(self.name).is_some();
-        is_settable && !IGNORED.contains(&self.name) && !is_transaction_mode(self.name)
+        is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode(self.name)
     }
 }
 
@@ -55,7 +55,7 @@ impl SystemAssignment {
     /// invalid value.
     pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
         let row = match slot_of(name)? {
-            SettingSlot::BuiltIn(at) if ROWS[at].is_system_wide() => &ROWS[at],
+            SettingSlot::BuiltIn(at) if BUILTIN_SETTINGS[at].is_system_wide() => &BUILTIN_SETTINGS[at],
             _ => {
                 let others = placement::PARAMETERS.join(", ");
                 let hint =
@@ -69,7 +69,7 @@ impl SystemAssignment {
             name if let Some(kind) = cron_kind(name) => {
                 Settings::default().canonical_value(&super::define(name, row.default, kind, false), value)
             }
-            MAX_PREPARED => {
+            MAX_PREPARED_XACTS_SETTING => {
                 let settable = SettingDefinition { kind: SettingKind::Integer(0, 262_143), ..*row };
                 Settings::default().canonical_value(&settable, value)
             }
@@ -103,7 +103,7 @@ impl Settings {
     pub(super) fn restore_all(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).assigned = saved.assigned;
         let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_value(saved, *at);
-        let changed = Vec::from_iter((0..ROWS.len()).filter(is_changed));
+        let changed = Vec::from_iter((0..BUILTIN_SETTINGS.len()).filter(is_changed));
 
         let mut changes = Vec::new();
         for at in changed {
@@ -112,7 +112,7 @@ impl Settings {
         changes
     }
 
-    /// Gives the setting at this index of [`ROWS`] its value in `saved`, and returns the change to report.
+    /// Gives the setting at this index of [`BUILTIN_SETTINGS`] its value in `saved`, and returns the change to report.
     pub(super) fn restore_one(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
         if self.values.assigned[at] != saved.assigned[at] {
             Arc::make_mut(&mut self.values).assigned[at] = saved.assigned[at];
@@ -126,7 +126,7 @@ impl Settings {
         let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) else { return };
         if self.values.assigned[at] {
             Arc::make_mut(&mut self.values).assigned[at] = false;
-            let value = self.system_value(&ROWS[at]).unwrap_or(ROWS[at].default).to_owned();
+            let value = self.system_value(&BUILTIN_SETTINGS[at]).unwrap_or(BUILTIN_SETTINGS[at].default).to_owned();
             self.store(at, value);
         }
     }
@@ -137,7 +137,7 @@ impl Settings {
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed it.
     fn saved_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
-        let row = &ROWS[at];
+        let row = &BUILTIN_SETTINGS[at];
         let stored = saved.builtin[at].as_str();
         if saved.assigned[at] {
             return stored;

@@ -10,7 +10,7 @@
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::Zone;
 
-const HOUR: i64 = 3600;
+const SECONDS_PER_HOUR: i64 = 3600;
 
 /// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
 pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
@@ -18,7 +18,7 @@ pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
     let zone = match quoted {
         Some(text) => pg::datetime::interval_seconds(text).and_then(zone_east_of_utc),
         None => match value.trim().parse::<f64>() {
-            Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * HOUR as f64) as i64),
+            Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * SECONDS_PER_HOUR as f64) as i64),
             Ok(_) => None,
             Err(_) => Zone::named(value),
         },
@@ -37,9 +37,9 @@ fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
     // A POSIX zone counts west of Greenwich, so its offset has the opposite sign of its name.
     let (sign, posix_sign) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
     let seconds = seconds.abs();
-    let mut distance = format!("{:02}", seconds / HOUR);
-    if seconds % HOUR != 0 {
-        distance += &format!(":{:02}", seconds % HOUR / 60);
+    let mut distance = format!("{:02}", seconds / SECONDS_PER_HOUR);
+    if seconds % SECONDS_PER_HOUR != 0 {
+        distance += &format!(":{:02}", seconds % SECONDS_PER_HOUR / 60);
     }
     if seconds % 60 != 0 {
         distance += &format!(":{:02}", seconds % 60);

@@ -10,7 +10,7 @@ use super::descriptions::is_boolean;
 pub(crate) use gateway::setting_units::duration;
 
 /// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
-pub(super) const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
+pub(super) const SYNCHRONOUS_COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
 
 /// The settings of PL/pgSQL, without their prefix.
 const PLPGSQL_SETTINGS: [&str; 5] =
@@ -114,7 +114,7 @@ pub(crate) fn canonical_date_style(value: &str, before: &str) -> Option<String> 
 }
 
 /// Fails with 22023 unless `value` is a number from 0 to 1.
-pub(crate) fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
+pub(crate) fn check_fraction(name: &str, value: &str) -> SqlResult<()> {
     match value.trim().parse::<f64>() {
         Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
         Ok(number) => {

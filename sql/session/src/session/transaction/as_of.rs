@@ -25,7 +25,7 @@ use crate::{plan::StatementPlan, session::TransactionAccess};
 
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
 /// timestamp, and so adds to the read's staleness.
-const RECENT: Duration = Duration::from_secs(1);
+const MAX_CACHED_TIMESTAMP_AGE: Duration = Duration::from_secs(1);
 
 impl Transaction {
     fn as_of_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
@@ -73,7 +73,8 @@ impl TransactionAccess<'_> {
             }
 
             let client = self.gateway.client().clone();
-            let recent = self.guard().run(async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
+            let recent =
+                self.guard().run(async { Ok(client.recent_timestamp(MAX_CACHED_TIMESTAMP_AGE).await?) }).await?;
             let stale_ms = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
             let read_ts = Timestamp::new(stale_ms, recent.logical());
             // Rows are decoded with the current definitions. If those may have changed since, read from the leaders.

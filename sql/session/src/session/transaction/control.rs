@@ -85,7 +85,7 @@ impl Session {
             self.commit().await?;
         } else {
             self.rollback();
-            Box::pin(self.transaction.locks_released(&self.backend)).await;
+            Box::pin(self.transaction.wait_for_lock_release(&self.backend)).await;
         }
 
         if let Some(modes) = chained_modes {
@@ -112,7 +112,7 @@ impl Session {
         self.hold_cursors().await?;
 
         // A retry of the CALL would repeat what the procedure has done up to here.
-        self.transaction.note_lasting_effect();
+        self.transaction.note_irreversible_effect();
         self.end_transaction(commit, chain).await?;
         self.open_transaction(false).map(drop)
     }

@@ -415,7 +415,7 @@ impl Transaction {
     }
 
     /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
-    pub(super) async fn locks_released(&mut self, backend: &Backend) {
+    pub(super) async fn wait_for_lock_release(&mut self, backend: &Backend) {
         if let Some(release) = self.lock_release.take() {
             release.await;
         }
@@ -485,7 +485,7 @@ impl Session {
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut pre_commit = self.check_deferred("COMMIT", true).await;
-            if pre_commit.is_ok() && self.names.has_temporary {
+            if pre_commit.is_ok() && self.name_resolution.has_temporary {
                 pre_commit = self.run_commit_actions().boxed().await;
             }
             if pre_commit.is_ok() && self.transaction.routines.origin.is_some() {
@@ -514,7 +514,7 @@ impl Session {
                 }
             }
 
-            self.commit_open().await?;
+            self.commit_open_transaction().await?;
 
             let channels = Arc::clone(self.gateway.channels());
             channels.apply(&self.backend, changes).await?;
@@ -526,7 +526,7 @@ impl Session {
     }
 
     /// Commits the KV transaction with the pending schema changes, publishes those, and releases the table locks.
-    async fn commit_open(&mut self) -> SqlResult<()> {
+    async fn commit_open_transaction(&mut self) -> SqlResult<()> {
         let TransactionState::Open(open) = &mut self.transaction.state else {
             self.transaction.state = TransactionState::Idle;
             return Ok(());
@@ -642,7 +642,7 @@ impl Session {
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
         let timeout = self.gateway.config().clock.sleep(RELEASE_TIMEOUT);
-        select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
+        select(pin!(self.transaction.wait_for_lock_release(&self.backend)), timeout).await;
     }
 
     /// Discards what an aborted transaction's schema changes have stored, resets the session, and ends the table locks.

@@ -19,10 +19,10 @@ use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::advance_origin, xid},
     protocol::portal::HoldState,
-    settings::MAX_PREPARED,
+    settings::MAX_PREPARED_XACTS_SETTING,
 };
 
-const PREPARE: &str = "PREPARE TRANSACTION";
+const PREPARE_TAG: &str = "PREPARE TRANSACTION";
 /// The longest identifier of a prepared transaction in bytes, as in PostgreSQL.
 const MAX_GID_BYTES: usize = 199;
 
@@ -49,7 +49,9 @@ impl Session {
         let catalog = self.snapshot();
         let outcome = match status {
             TransactionStatus::Failed => Ok("ROLLBACK"),
-            _ => self.prepare_open(gid).await.map(|()| PREPARE).map_err(|error| catalog.redacted(error)),
+            _ => {
+                self.prepare_open_transaction(gid).await.map(|()| PREPARE_TAG).map_err(|error| catalog.redacted(error))
+            }
         };
 
         // After a successful PREPARE the session is idle, and this rolls nothing back.
@@ -59,9 +61,9 @@ impl Session {
     }
 
     /// Does what precedes a commit, stores the open transaction as prepared under `gid`, and leaves the session idle.
-    async fn prepare_open(&mut self, gid: &str) -> SqlResult<()> {
+    async fn prepare_open_transaction(&mut self, gid: &str) -> SqlResult<()> {
         self.open_transaction(false)?;
-        self.check_deferred(PREPARE, true).await?;
+        self.check_deferred(PREPARE_TAG, true).await?;
         let limit = self.check_preparable(gid)?;
         self.portals.close_before_commit();
         if self.transaction.routines.origin.is_some() {
@@ -73,7 +75,7 @@ impl Session {
             txn = self.gateway.client().begin().await?;
         }
         if txn.is_serializable() && txn.write_count() > 0 {
-            let request = self.settings.lock_request(PREPARE);
+            let request = self.settings.lock_request(PREPARE_TAG);
             self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
         }
 
@@ -142,14 +144,14 @@ impl Session {
             (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
         ];
         if let Some((_, obstacle)) = obstacles.into_iter().find(|(is_present, _)| *is_present) {
-            return Err(SqlError::unsupported(format!("{PREPARE} with {obstacle}")));
+            return Err(SqlError::unsupported(format!("{PREPARE_TAG} with {obstacle}")));
         }
 
         if gid.len() > MAX_GID_BYTES {
             let message = format!("transaction identifier \"{gid}\" is too long");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        match self.settings.show(MAX_PREPARED)?.parse::<u32>() {
+        match self.settings.show(MAX_PREPARED_XACTS_SETTING)?.parse::<u32>() {
             Ok(limit) if limit > 0 => Ok(limit),
             _ => Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "prepared transactions are disabled")
                 .with_hint("Raise max_prepared_transactions with ALTER SYSTEM.")),

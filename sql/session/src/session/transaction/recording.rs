@@ -23,7 +23,7 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Records all rows of a table as inserts of `txn`, if that records the table's changes. The table must have a storage
 /// id that only this session knows.
-async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
+async fn record_rows_as_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
     let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
 
     let reader = txn.client().begin().await?;
@@ -99,7 +99,7 @@ impl TransactionAccess<'_> {
         let Some(txn) = self.recording_txn(table).await? else { return Ok(()) };
         let was_postponed = ChangeRecorder::of(&txn).is_some_and(|recorder| recorder.include(table));
         let Some(table) = self.snapshot().by_id(table).filter(|_| was_postponed).cloned() else { return Ok(()) };
-        self.guard().run(record_contents(&txn, &table)).await
+        self.guard().run(record_rows_as_inserts(&txn, &table)).await
     }
 }
 

@@ -60,7 +60,7 @@ impl Transaction {
     }
 
     /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
-    pub(crate) fn note_lasting_effect(&mut self) {
+    pub(crate) fn note_irreversible_effect(&mut self) {
         self.has_lasting_effect = true;
     }
 
@@ -90,7 +90,7 @@ impl Session {
             copy_in: _,
             deadline: _,
             finished_statement: _,
-            names: _,
+            name_resolution: _,
         } = self;
         let RoutineState {
             unnamed_cursors,
@@ -135,7 +135,7 @@ impl Session {
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
     pub(crate) fn note_portal_use(&mut self, name: &str) {
         if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Held || portal.cursor.is_none()) {
-            self.transaction.note_lasting_effect();
+            self.transaction.note_irreversible_effect();
         }
     }
 }

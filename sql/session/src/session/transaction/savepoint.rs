@@ -148,7 +148,7 @@ impl Session {
         open.large_objects.roll_back_to(position);
         let moved_storage = Vec::from_iter(moves.iter().map(|(from, _)| *from));
         self.portals.roll_back_to(position, |portal| {
-            pending.as_ref().is_some_and(|pending| portal.still_reads(&moved_storage, &pending.catalog))
+            pending.as_ref().is_some_and(|pending| portal.has_unfinished_scan_of(&moved_storage, &pending.catalog))
         });
         open.read_only = open.savepoints[position].read_only;
 
@@ -196,7 +196,7 @@ impl Session {
 
         self.transaction().restore_schema(position, restored, moves).await?;
         // Another session that hears of the rollback from the client must find the locks free.
-        self.transaction.locks_released(&self.backend).await;
+        self.transaction.wait_for_lock_release(&self.backend).await;
         Ok(())
     }
 

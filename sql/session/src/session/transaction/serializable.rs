@@ -17,9 +17,9 @@ use super::OpenTransaction;
 use crate::session::{TransactionAccess, transaction::FirstSnapshot};
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The longest pause between polls while a DEFERRABLE transaction waits for writers to end.
-const MAX_PAUSE: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl OpenTransaction {
     /// Returns whether the transaction is SERIALIZABLE READ ONLY DEFERRABLE and has no snapshot yet.
@@ -93,7 +93,7 @@ impl TransactionAccess<'_> {
 
 /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
 async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_POLL_INTERVAL;
     let is_blocker = |session: &SessionStatus| {
         (1..txn.first_snapshot().0).contains(&session.transaction)
             && session.isolation == Isolation::Serializable.name()
@@ -110,6 +110,6 @@ async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> Sq
 
         backend.set_safe_snapshot_blockers(blockers);
         gateway.config().clock.sleep(pause).await;
-        pause = (2 * pause).min(MAX_PAUSE);
+        pause = (2 * pause).min(MAX_POLL_INTERVAL);
     }
 }

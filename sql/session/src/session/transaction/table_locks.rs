@@ -204,7 +204,7 @@ impl TransactionAccess<'_> {
     ///
     /// Returns `false` if another transaction has changed one of them first. By then this node's catalog includes that
     /// change, so the caller can retry the statement at once.
-    pub(crate) async fn lock_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+    pub(crate) async fn lock_catalog_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         // `pending` also has the changes of the transaction's earlier statements, which have locked theirs already.
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
@@ -363,7 +363,7 @@ impl TransactionAccess<'_> {
     /// changed so that the query must be analysed again.
     pub(crate) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
         self.open(false)?;
-        if !self.lock_while_valid(query, &query.locks)? {
+        if !self.lock_unless_invalidated(query, &query.locks)? {
             return Ok(false);
         }
         query.statement().check_privileges()?;
@@ -372,7 +372,7 @@ impl TransactionAccess<'_> {
 
     /// Takes `locks` for a query, and blocks the thread while it waits. Returns `false` if the catalog has changed so
     /// that the query must be analysed again.
-    pub(crate) fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
+    pub(crate) fn lock_unless_invalidated(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
         loop {
             let catalog = self.snapshot();
             if !query.is_valid(&catalog) {

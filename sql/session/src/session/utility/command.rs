@@ -234,7 +234,7 @@ impl Session {
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
 
         // If another transaction has changed the same objects meanwhile, this attempt worked on stale definitions.
-        if !self.transaction().lock_records(&pending, tag).boxed().await? {
+        if !self.transaction().lock_catalog_records(&pending, tag).boxed().await? {
             self.transaction().discard_schema_changes(pending, &before)?;
             return Ok(None);
         }
@@ -336,7 +336,7 @@ impl Session {
         self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
 
         let schema = self.view().temporary_schema();
-        self.names.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
+        self.name_resolution.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
 
@@ -356,7 +356,7 @@ impl Session {
         };
         if schema.is_some_and(|schema| schema == self.view().temporary_schema()) {
             self.settings.check_unrestricted("create temporary table")?;
-            self.names.has_temporary = true;
+            self.name_resolution.has_temporary = true;
         }
 
         let gateway = &Arc::clone(&self.gateway);
@@ -549,7 +549,7 @@ impl TransactionAccess<'_> {
 
     /// Makes a statement's schema changes the transaction's pending changes.
     pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
-        self.names.schema_changes += 1;
+        self.name_resolution.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
 
         let open = self.open(false)?;

@@ -14,7 +14,7 @@ use pg::{
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement};
 
-const TAG: &str = "CREATE EXTENSION";
+const COMMAND_TAG: &str = "CREATE EXTENSION";
 
 /// The text of a CREATE EXTENSION statement for `pg_cron`.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl CreatePgCron {
 }
 
 /// Fails with 42501 unless the user is a superuser, and with P0001 unless `database` is that of `cron.database_name`.
-fn check_allowed(catalog: &CatalogSnapshot, database: &str) -> SqlResult<()> {
+fn check_can_create_pg_cron(catalog: &CatalogSnapshot, database: &str) -> SqlResult<()> {
     if !catalog.is_superuser() {
         return Err(denied("permission denied to create extension \"pg_cron\"")
             .with_hint("Must be superuser to create this extension."));
@@ -51,11 +51,11 @@ impl UtilityStatement for CreatePgCron {
 
             let mut definitions = Vec::new();
             if session.snapshot().extension(pg_cron::NAME).is_none() {
-                check_allowed(&session.snapshot(), &session.backend.database.name)?;
+                check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name)?;
                 definitions = pg_cron::definitions()?;
             }
 
-            session.run_schema_change(SchemaStatement::Define(&self.0, TAG), false).await?;
+            session.run_schema_change(SchemaStatement::Define(&self.0, COMMAND_TAG), false).await?;
             for definition in definitions {
                 session.run_utility(&definition).await?;
             }
@@ -63,7 +63,7 @@ impl UtilityStatement for CreatePgCron {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(TAG))
+            Ok(RunningStatement::completed(COMMAND_TAG))
         })
     }
 }

@@ -23,8 +23,8 @@ use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, SessionView, protocol::portal::RunningStatement, settings::identity};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(100);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl UtilityStatement for DatabaseStatement {
     fn has_steps(&self) -> bool {
@@ -107,13 +107,13 @@ impl Session {
     }
 }
 
-/// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
+/// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `DISCONNECT_TIMEOUT`.
 async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
     let Ok(database) = view.snapshot().database(name) else { return Ok(()) };
     let client = view.gateway.client().clone();
     let clock = view.gateway.config().clock.clone();
     let session_pid = view.backend.pid;
-    let deadline = clock.now() + LEAVE_TIMEOUT;
+    let deadline = clock.now() + DISCONNECT_TIMEOUT;
 
     loop {
         let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
@@ -122,7 +122,7 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
         if force {
             // Check the privilege for all sessions before any is terminated.
             for session in &others {
-                identity::check_signal(&view.snapshot(), &session.user, true)?;
+                identity::check_signal_privilege(&view.snapshot(), &session.user, true)?;
             }
         }
         let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
@@ -153,6 +153,6 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
                 .with_detail(format!("There {verb} {count} other {noun} using the database.")));
         }
-        clock.sleep(PAUSE).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }

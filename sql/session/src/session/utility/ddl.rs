@@ -17,7 +17,7 @@ use crate::session::{Session, protocol::portal::RunningStatement, settings::log_
 
 /// A parsed statement together with its SQL text.
 #[derive(Debug)]
-pub(super) struct WithText<T> {
+pub(super) struct StatementWithSql<T> {
     pub statement: T,
     pub sql: String,
 }
@@ -44,7 +44,7 @@ impl UtilityStatement for analyzer::ddl::DropOfNothing {
     }
 }
 
-impl UtilityStatement for WithText<Lock> {
+impl UtilityStatement for StatementWithSql<Lock> {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
@@ -54,7 +54,7 @@ impl UtilityStatement for WithText<Lock> {
     }
 }
 
-impl UtilityStatement for WithText<Ddl> {
+impl UtilityStatement for StatementWithSql<Ddl> {
     fn log_class(&self) -> LogClass {
         if matches!(self.statement, Ddl::Truncate(_)) { LogClass::Mod } else { LogClass::Ddl }
     }

@@ -14,7 +14,7 @@ use pg::{
 use syntax::{Command, namespace_grant, parse_one, split_points};
 
 use super::{
-    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::WithText, into_arc, load::LoadStatement,
+    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::StatementWithSql, into_arc, load::LoadStatement,
     materialized::CreateMaterializedView,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
@@ -32,9 +32,9 @@ impl UtilityStatement for RejectedStatement {
 
 /// A statement with `SET name FROM CURRENT`, which takes the value from the session that runs it.
 #[derive(Debug)]
-struct FromCurrent(ParsedStatement);
+struct SetFromCurrentStatement(ParsedStatement);
 
-impl UtilityStatement for FromCurrent {
+impl UtilityStatement for SetFromCurrentStatement {
     fn has_own_parameters(&self) -> bool {
         true
     }
@@ -63,13 +63,15 @@ impl Session {
 pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     match parse_one(sql) {
         Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
-        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => classify_own_statement(sql, database)?.ok_or(error),
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => {
+            classify_flaredb_statement(sql, database)?.ok_or(error)
+        }
         other => other.map(ClassifiedStatement::Command),
     }
 }
 
 /// Parses the statements that PostgreSQL's grammar lacks: SPLIT, and grants on namespaces. `None` for any other text.
-fn classify_own_statement(sql: &str, database: &str) -> SqlResult<Option<ClassifiedStatement>> {
+fn classify_flaredb_statement(sql: &str, database: &str) -> SqlResult<Option<ClassifiedStatement>> {
     if let Some(split) = split_points::parse(sql, database)? {
         return Ok(Some(ClassifiedStatement::Utility(into_arc(split))));
     }
@@ -83,7 +85,7 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Subject::Maintenance => Ok(Some(into_arc(Maintenance::of(parsed).map_err(located)?))),
         Subject::Reindex => Ok(Some(into_arc(Reindex::of(parsed).map_err(located)?))),
         Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_arc)),
-        Subject::FromCurrent => Ok(Some(into_arc(FromCurrent(parsed.clone())))),
+        Subject::FromCurrent => Ok(Some(into_arc(SetFromCurrentStatement(parsed.clone())))),
         Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_arc)),
         Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_arc)),
         Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_arc)),
@@ -113,10 +115,10 @@ fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> S
         Some(Utility::CreateTableAs(create)) => {
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
-        Some(Utility::Ddl(ddl)) => into_arc(WithText { statement: *ddl, sql: sql.to_owned() }),
+        Some(Utility::Ddl(ddl)) => into_arc(StatementWithSql { statement: *ddl, sql: sql.to_owned() }),
         Some(Utility::CreateMaterializedView(create)) => into_arc(CreateMaterializedView(*create)),
         Some(Utility::Refresh(refresh)) => into_arc(refresh),
-        Some(Utility::Lock(statement)) => into_arc(WithText { statement, sql: sql.to_owned() }),
+        Some(Utility::Lock(statement)) => into_arc(StatementWithSql { statement, sql: sql.to_owned() }),
         Some(Utility::SetConstraints(set)) => into_arc(set),
         None => {
             let verb = parsed.text().split_whitespace().next().unwrap_or_default();

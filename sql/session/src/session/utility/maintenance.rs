@@ -33,11 +33,11 @@ use crate::session::{
 };
 
 const PG_CATALOG: &str = "pg_catalog";
-const CLUSTER: &str = "CLUSTER";
+const CLUSTER_TAG: &str = "CLUSTER";
 
 impl UtilityStatement for Maintenance {
     fn log_class(&self) -> LogClass {
-        if self.tag == CLUSTER { LogClass::Ddl } else { LogClass::All }
+        if self.tag == CLUSTER_TAG { LogClass::Ddl } else { LogClass::All }
     }
 
     fn has_steps(&self) -> bool {
@@ -58,13 +58,13 @@ impl UtilityStatement for Maintenance {
 
             let catalog = session.snapshot();
             for target in &self.kept {
-                check_target(&catalog, target)?;
+                check_target_exists(&catalog, target)?;
             }
-            if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
+            if let (CLUSTER_TAG, [target]) = (self.tag, &self.kept[..]) {
                 session.choose_cluster_index(target, self.index.as_deref()).await?;
             }
 
-            for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
+            for target in self.kept.iter().filter(|_| self.tag != CLUSTER_TAG) {
                 check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
             for target in self.kept.iter().filter(|target| target.only && self.tag == "VACUUM") {
@@ -89,7 +89,7 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
     if statement.kept.is_empty() {
         let is_included = |table: &&Table| match statement.tag {
             "CHECKPOINT" => false,
-            CLUSTER if table.annotation(AnnotationKind::Cluster, WHOLE).is_none() => false,
+            CLUSTER_TAG if table.annotation(AnnotationKind::Cluster, WHOLE).is_none() => false,
             _ => !catalog.is_other_temporary(table),
         };
         return catalog.tables().filter(is_included).map(|table| (Arc::clone(table), false, &[][..])).collect();
@@ -99,7 +99,7 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
     for MaintenanceTarget { table: (schema, name), columns, only } in &statement.kept {
         let Ok(table) = catalog.resolve(schema.as_deref(), name) else { continue };
         let members = match statement.tag {
-            CLUSTER => catalog.with_partitions(table.id),
+            CLUSTER_TAG => catalog.with_partitions(table.id),
             _ if *only => vec![table],
             _ => catalog.visible_descendants(table.id),
         };
@@ -137,7 +137,7 @@ impl Session {
         let owner = catalog.protection(&Securable::table(table)).owner;
         let role = (!catalog.acts_as(catalog.user(), owner)).then_some(owner);
         let depth = self.settings_editor().enter_frame(&[], role)?;
-        let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await;
+        let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER_TAG), false).await;
         self.settings.leave_frames(depth);
         result.map(drop)
     }
@@ -196,7 +196,7 @@ impl Session {
         let verb = statement.tag.to_lowercase();
         let name = &table.name;
         if let Err(error) = catalog.check_maintain(&Securable::table(table)) {
-            if statement.tag == CLUSTER {
+            if statement.tag == CLUSTER_TAG {
                 return if is_named { Err(error) } else { Ok(false) };
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
@@ -206,7 +206,7 @@ impl Session {
             }
         }
 
-        let rewrites = statement.full || statement.tag == CLUSTER;
+        let rewrites = statement.full || statement.tag == CLUSTER_TAG;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
             TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
@@ -337,7 +337,7 @@ fn change_descriptor(
 }
 
 /// Fails with 42P01 or 42703 if a named table or column does not exist.
-fn check_target(
+fn check_target_exists(
     catalog: &CatalogSnapshot,
     MaintenanceTarget { table: name, columns, .. }: &MaintenanceTarget,
 ) -> SqlResult<()> {

@@ -68,7 +68,7 @@ impl Session {
     async fn create_materialized_view(&mut self, create: &CreateTableAs) -> SqlResult<CreateAsOutcome> {
         let (name, _) = self.view().resolve_new_name(&create.table)?;
         let empty = CreateTableAs { with_data: false, ..create.clone() };
-        let outcome = self.make_and_fill(&empty, &[], &[], true).await?;
+        let outcome = self.create_and_fill_table(&empty, &[], &[], true).await?;
         if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
             return Ok(outcome);
         }
@@ -80,7 +80,7 @@ impl Session {
     }
 
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
-    fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
+    fn query_first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
         loop {
             let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.view().session_snapshot())?;
             let Some(query) = statement.queries.pop() else { return Ok(None) };
@@ -90,7 +90,7 @@ impl Session {
                     first = executor.row().next().cloned();
                     Ok(false)
                 })?;
-                self.transaction().return_unused_values()?;
+                self.transaction().return_unused_sequence_values()?;
                 return Ok(first);
             }
         }
@@ -99,8 +99,8 @@ impl Session {
     /// Replaces a materialized view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, two identical rows without NULLs
     /// fail with 21000 rather than as a unique violation.
     fn replace_rows(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
-        self.first_value(&format!("DELETE FROM {view}"))?;
-        let violation = match self.first_value(&format!("INSERT INTO {view} {query}")) {
+        self.query_first_value(&format!("DELETE FROM {view}"))?;
+        let violation = match self.query_first_value(&format!("INSERT INTO {view} {query}")) {
             Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
             other => return other.map(drop),
         };
@@ -110,7 +110,7 @@ impl Session {
             "SELECT ROW(r.*)::pg_catalog.text FROM ({query}) r WHERE ROW(r.*) IS NOT NULL \
              GROUP BY 1 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1"
         );
-        let Some(Value::Text(row)) = self.first_value(&duplicates_query)? else { return Err(violation) };
+        let Some(Value::Text(row)) = self.query_first_value(&duplicates_query)? else { return Err(violation) };
         let message = format!(
             "new data for materialized view \"{}\" contains duplicate rows without any null columns",
             view.name

@@ -113,7 +113,7 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
                 && !placement::PARAMETERS.contains(&name.as_str())
             {
                 let assignment = SystemAssignment::new(name, value.as_deref())?;
-                if let (super::settings::TEXT_SEARCH, Some(value)) = (assignment.name, value) {
+                if let (super::settings::TEXT_SEARCH_CONFIG_SETTING, Some(value)) = (assignment.name, value) {
                     identity::text_search_configuration(&session.snapshot(), value)?;
                 }
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };

@@ -27,7 +27,7 @@ use crate::session::{
     settings::log_settings::LogClass,
 };
 
-const TAG: &str = "REINDEX";
+const COMMAND_TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
 type TableIndexes = (u32, Option<Vec<u32>>);
@@ -48,7 +48,7 @@ impl UtilityStatement for Reindex {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
-            session.transaction().check_not_as_of(TAG)?;
+            session.transaction().check_not_as_of(COMMAND_TAG)?;
             session.catalog.held().await?;
 
             for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
@@ -64,7 +64,7 @@ impl UtilityStatement for Reindex {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(TAG))
+            Ok(RunningStatement::completed(COMMAND_TAG))
         })
     }
 }
@@ -130,11 +130,14 @@ impl Session {
         {
             let rebuild =
                 analyzer::ddl::Ddl::RebuildKeys(analyzer::ddl::RelationName::qualified(&table.schema, &table.name));
-            return self.run_schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
+            return self
+                .run_schema_change(super::command::SchemaStatement::Ddl(&rebuild, COMMAND_TAG), false)
+                .await
+                .map(drop);
         }
 
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-        self.transaction().lock_tables_for(TAG, |_| vec![(id, mode)]).await?;
+        self.transaction().lock_tables_for(COMMAND_TAG, |_| vec![(id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
 
         let gateway = Arc::clone(&self.gateway);
@@ -149,7 +152,7 @@ impl Session {
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
                     let holder = self.transaction().locking_txn().await?;
-                    let lock_request = self.settings.lock_request(TAG);
+                    let lock_request = self.settings.lock_request(COMMAND_TAG);
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
                     let built = guard
@@ -174,7 +177,7 @@ impl Session {
 
         let waiter = self.transaction().locking_txn().await?;
         let gateway = Arc::clone(&self.gateway);
-        let lock_request = self.settings.lock_request(TAG);
+        let lock_request = self.settings.lock_request(COMMAND_TAG);
         self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
         self.rollback();
         Ok(())
@@ -202,10 +205,11 @@ impl Session {
     async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
         let table = &target.table;
         let index = &codec.descriptor;
-        self.backend.begins_progress(TAG, table.id, index.id);
+        self.backend.begins_progress(COMMAND_TAG, table.id, index.id);
 
         let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
-        let locking = Some(self.transaction().row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let locking =
+            Some(self.transaction().row_locking(COMMAND_TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let guard = self.guard();
         let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
@@ -224,7 +228,7 @@ impl Session {
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             set_state(&mut valid, index.id, true, false);
             Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
-            self.names.schema_changes += 1;
+            self.name_resolution.schema_changes += 1;
         }
         Ok(())
     }

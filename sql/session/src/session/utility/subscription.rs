@@ -34,7 +34,7 @@ use crate::session::{
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const TAKEOVER_ATTEMPTS: u32 = 20;
 /// The `pg_proc.oid` of `pg_stat_reset_subscription_stats`.
-const RESET_STATISTICS: u32 = 6232;
+const RESET_STATS_FUNCTION_OID: u32 = 6232;
 
 impl UtilityStatement for SubscriptionStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
@@ -273,7 +273,7 @@ pub(crate) async fn change_subscription(
 
 /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
 pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: Option<&Datum>) -> SqlResult<()> {
-    origins::check_execute(&view.snapshot(), RESET_STATISTICS)?;
+    origins::check_execute(&view.snapshot(), RESET_STATS_FUNCTION_OID)?;
     let oid = oid.and_then(Datum::as_i64);
     if oid == Some(0) {
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));

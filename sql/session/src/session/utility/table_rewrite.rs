@@ -48,7 +48,7 @@ pub(crate) struct RewriteEvents {
     /// The command's dry run. It has no changes once the command has run.
     dry_run: DryRun,
     /// Whether the command has started to change rows.
-    is_under_way: bool,
+    has_started_rewrite: bool,
     /// The catalog that a trigger has used last, and the same catalog with the changes of the dry run.
     catalogs: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
 }
@@ -141,7 +141,7 @@ impl RoutineState {
                 }
             }
 
-            if rewrites.is_under_way
+            if rewrites.has_started_rewrite
                 && let Some(table) = written_tables(query).into_iter().find_map(altered)
             {
                 return refusal("writing", table);
@@ -207,7 +207,7 @@ impl EventTriggerRunner<'_> {
             RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
 
         self.session.fire_rewrites(1)?;
-        self.session.transaction.routines.command_frame()?.rewrites.is_under_way = true;
+        self.session.transaction.routines.command_frame()?.rewrites.has_started_rewrite = true;
         Ok(())
     }
 

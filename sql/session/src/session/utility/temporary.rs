@@ -83,9 +83,9 @@ impl Session {
 
     /// Drops all objects in the session's temporary schema.
     pub(crate) async fn drop_temp_objects(&mut self) {
-        if self.names.has_temporary {
+        if self.name_resolution.has_temporary {
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            self.names.has_temporary = self.transaction.in_block();
+            self.name_resolution.has_temporary = self.transaction.in_block();
             self.drop_schema_contents(&self.view().temporary_schema()).await;
         }
     }

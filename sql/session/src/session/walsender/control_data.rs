@@ -19,7 +19,7 @@ const CONTROL_VERSION: i32 = 1800;
 /// The `catalog_version_no` of PostgreSQL 18.
 const CATALOG_VERSION: i32 = 202_506_291;
 /// The number of columns from `next_xid` to `newest_commit_ts_xid`. FlareDB has none of these counters.
-const COUNTERS: usize = 11;
+const CHECKPOINT_COUNTER_COLUMNS: usize = 11;
 
 /// Returns the row of `pg_control_system`.
 pub(crate) fn control_system(view: &SessionView<'_>) -> Rows {
@@ -36,7 +36,7 @@ pub(crate) async fn control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows
 
     let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
     row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
-    row.extend(std::iter::repeat_n(Value::Null, COUNTERS));
+    row.extend(std::iter::repeat_n(Value::Null, CHECKPOINT_COUNTER_COLUMNS));
     row.push(checkpoint_time(view));
     Ok(vec![row])
 }

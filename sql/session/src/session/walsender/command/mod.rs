@@ -93,7 +93,7 @@ async fn run_replication_command(
 
 async fn identify_system(view: &SessionView<'_>) -> SqlResult<CommandOutput> {
     let position = Lsn::at(slots::closed_timestamp(view.gateway).await?);
-    Ok(only_row(
+    Ok(single_row_output(
         &view.settings.format,
         vec![
             ("systemid", PgType::Text, Datum::text(control_data::system_identifier(view.gateway).to_string())),
@@ -119,7 +119,7 @@ async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: Creat
         SnapshotAction::Nothing => Datum::Null,
     };
 
-    Ok(only_row(
+    Ok(single_row_output(
         &access.settings.format,
         vec![
             ("slot_name", PgType::Text, Datum::text(slot.name)),
@@ -174,7 +174,7 @@ fn check_snapshot_action(action: SnapshotAction, open: Option<&mut OpenTransacti
 }
 
 /// Builds a result of one row from the name, type and value of each column.
-fn only_row(format: &FormatSettings, columns: Vec<(&str, PgType, Datum)>) -> CommandOutput {
+fn single_row_output(format: &FormatSettings, columns: Vec<(&str, PgType, Datum)>) -> CommandOutput {
     let fields = Vec::from_iter(columns.iter().map(|(name, pg_type, _)| Field::computed(*name, pg_type.plain())));
     let types = fields.iter().map(|field| field.column_type).collect();
     let shape = Arc::new(RowShape { types, settings: format.clone() });

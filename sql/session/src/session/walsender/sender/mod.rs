@@ -29,7 +29,7 @@ use crate::session::{SessionView, settings::values::parse_timeout};
 pub use self::protocol::StreamMessage;
 
 /// How often a sender without other events checks its timers and its slot.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two reads of the change feed. Each read sends a request to every store.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
 /// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
@@ -87,7 +87,7 @@ impl WalSender {
             decoder_task: decoding.boxed().fuse(),
             batches,
             pending_stats: (0, 0),
-            tick: clock.sleep(TICK),
+            tick: clock.sleep(TICK_INTERVAL),
             clock,
             cancel: view.backend.cancel.clone(),
             gateway: Arc::clone(view.gateway),
@@ -119,7 +119,7 @@ impl WalSender {
                 confirmed = &mut self.confirm_task => confirmed?,
                 () = &mut self.decoder_task => {}
                 Some(batch) = self.batches.recv(), if has_room => return Ok(self.messages_of(batch?)),
-                () = &mut self.tick => self.tick = self.clock.sleep(TICK),
+                () = &mut self.tick => self.tick = self.clock.sleep(TICK_INTERVAL),
             }
         }
     }

@@ -11,7 +11,7 @@ use kv::Instant;
 use crate::session::walsender::slots::SenderProgress;
 
 /// The time from 1970 to 2000, from which the protocol counts, in microseconds.
-const EPOCH_US: i64 = 946_684_800_000_000;
+const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
 /// The least time between two keepalives that only announce a new position.
 const KEEPALIVE_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The longest time without a keepalive. It tells a client that the sender is alive while a large transaction is read.
@@ -43,7 +43,7 @@ pub enum StreamMessage {
 impl StreamMessage {
     /// Appends the message to `out`. `now_us` is the time of sending, in microseconds since 1970.
     pub fn encode(&self, now_us: u64, out: &mut BytesMut) {
-        let time = (now_us as i64).saturating_sub(EPOCH_US);
+        let time = (now_us as i64).saturating_sub(POSTGRES_EPOCH_US);
         match self {
             StreamMessage::Data { lsn, data } => {
                 out.put_u8(b'w');
@@ -71,7 +71,7 @@ pub(super) struct StreamState {
     /// The data for `pg_stat_replication`. All transactions before its position `sent` have been sent.
     pub progress: SenderProgress,
     /// The highest position that the client can know: from before the stream, or from one of its messages.
-    highest_known: Lsn,
+    highest_client_known_lsn: Lsn,
     /// The slot's confirmed position, and when the stream last began to write it.
     last_confirm: (Lsn, Option<Instant>),
     /// The position and time of the last keepalive.
@@ -89,7 +89,7 @@ impl StreamState {
         StreamState {
             timeout,
             progress: SenderProgress { sent: confirmed, ..SenderProgress::default() },
-            highest_known: end_position,
+            highest_client_known_lsn: end_position,
             last_confirm: (confirmed, None),
             last_keepalive: (confirmed, now),
             last_reply: now,
@@ -106,7 +106,7 @@ impl StreamState {
                 None
             }
             Output::Message { lsn, data, ends_transaction, .. } => {
-                self.highest_known = self.highest_known.max(lsn);
+                self.highest_client_known_lsn = self.highest_client_known_lsn.max(lsn);
                 if ends_transaction {
                     self.progress.sent = self.progress.sent.max(lsn);
                     self.progress.last_transaction_end = lsn;
@@ -148,12 +148,12 @@ impl StreamState {
                 self.owes_keepalive |= data.try_get_u8().map_err(short)? != 0;
 
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
-                let flushed = Lsn(flushed).min(self.highest_known.max(self.progress.sent));
+                let flushed = Lsn(flushed).min(self.highest_client_known_lsn.max(self.progress.sent));
                 let progress = &mut self.progress;
                 progress.written = Lsn(written);
                 progress.applied = Lsn(applied);
                 progress.flushed = progress.flushed.max(flushed);
-                progress.reply_us = u64::try_from((time as i64).saturating_add(EPOCH_US)).unwrap_or(0);
+                progress.reply_us = u64::try_from((time as i64).saturating_add(POSTGRES_EPOCH_US)).unwrap_or(0);
             }
             // Hot standby feedback concerns only physical replication.
             b'h' => {}

@@ -26,12 +26,12 @@ use replication::{
     },
 };
 
-use super::{SlotAccess, check_valid, slot_in_use_error};
+use super::{SlotAccess, check_slot_valid, slot_in_use_error};
 
 /// How often a reader checks that its slot is still valid and its own.
-const VERIFY_PAUSE: Duration = Duration::from_secs(2);
+const SLOT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a reader may go on without such a check. It must stop before an invalidated slot's data is deleted.
-const UNVERIFIED_MAX: Duration = GRACE.saturating_sub(Duration::from_secs(10));
+const MAX_TIME_WITHOUT_SLOT_CHECK: Duration = GRACE.saturating_sub(Duration::from_secs(10));
 
 /// The progress of a replication stream, for `pg_stat_replication`. A position of 0 means none.
 #[derive(Clone, Copy, Debug, Default)]
@@ -142,7 +142,7 @@ impl SlotGuard {
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
         }
-        if self.acquired_slot.config.clock.now().since(state.verified_at) > UNVERIFIED_MAX {
+        if self.acquired_slot.config.clock.now().since(state.verified_at) > MAX_TIME_WITHOUT_SLOT_CHECK {
             return Err(SqlError::unavailable("the state of the replication slot cannot be read"));
         }
         Ok(())
@@ -173,7 +173,7 @@ impl Drop for SlotGuard {
 
 async fn verify_loop(acquisition: Weak<AcquiredSlot>, clock: Arc<dyn kv::Clock>) {
     loop {
-        clock.sleep(VERIFY_PAUSE).await;
+        clock.sleep(SLOT_CHECK_INTERVAL).await;
         let Some(acquisition) = acquisition.upgrade() else { return };
         if let Err(error) = acquisition.verify_and_store(Lsn(0)).await {
             tracing::debug!(slot = acquisition.slot.name, %error, "a replication slot was not verified");
@@ -217,7 +217,7 @@ impl AcquiredSlot {
         let start = match slots::update(&self.config.client, name, change).await? {
             None => Err(slots::missing(name)),
             Some(slot) if slot.holder != holder => Err(slot_in_use_error(name, slot.holder)),
-            Some(slot) => check_valid(&slot).map(|()| slot.start()),
+            Some(slot) => check_slot_valid(&slot).map(|()| slot.start()),
         };
 
         let mut state = self.state.lock();

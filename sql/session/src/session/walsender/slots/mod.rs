@@ -33,12 +33,12 @@ pub(crate) use self::guard::{SenderProgress, SlotGuard};
 pub(crate) use functions::is_slot_function;
 
 /// How long to wait for a session to free a slot. A client may reconnect before its old session has ended.
-const RELEASE_WAIT: Duration = Duration::from_secs(1);
+const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a slot whose holder's node does not answer. It covers the election of a new PD, and the silence
 /// after which PD takes the node for dead.
-const FAILOVER_WAIT: Duration = Duration::from_secs(8);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause between two looks at a slot that another session has.
-const PAUSE: Duration = Duration::from_millis(100);
+const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn slot_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -50,7 +50,7 @@ fn slot_in_use_error(name: &str, holder: Option<Acquisition>) -> SqlError {
 }
 
 /// Fails with 55000 if the slot has been invalidated.
-fn check_valid(slot: &Slot) -> SqlResult<()> {
+fn check_slot_valid(slot: &Slot) -> SqlResult<()> {
     if slot.invalidated_ms == 0 {
         return Ok(());
     }
@@ -133,7 +133,7 @@ impl SlotAccess {
         if slot.database != self.backend.database.id {
             return Err(slot_state_error(format!("replication slot \"{name}\" was not created in this database")));
         }
-        check_valid(&slot)?;
+        check_slot_valid(&slot)?;
         Ok(SlotGuard::new(self, slot, claim))
     }
 
@@ -224,8 +224,8 @@ impl SlotAccess {
                 Some(holder) if holder.session != new_holder.session => {
                     let sessions = SessionList::fetch(&client).await?;
                     match slots::holder_liveness(&record, &sessions).await? {
-                        Liveness::Alive(_) => Some(RELEASE_WAIT),
-                        Liveness::Unknown => Some(FAILOVER_WAIT),
+                        Liveness::Alive(_) => Some(SLOT_RELEASE_TIMEOUT),
+                        Liveness::Unknown => Some(FAILOVER_TIMEOUT),
                         Liveness::Gone => None,
                     }
                 }
@@ -259,7 +259,7 @@ impl SlotAccess {
                 }
             }
 
-            clock.sleep(PAUSE).await;
+            clock.sleep(SLOT_POLL_INTERVAL).await;
             self.backend.cancel.check()?;
         }
     }
