@@ -81,7 +81,7 @@ impl Backend<'_> {
             (b'c', object.column.as_deref()),
             (b'd', object.data_type.as_deref()),
             (b'n', object.constraint.as_deref()),
-            (b'R', error_routine(report)),
+            (b'R', report.routine),
         ];
         let present_fields =
             fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
@@ -165,12 +165,6 @@ impl Backend<'_> {
 /// Replaces zero bytes by spaces, because the protocol's strings are zero-terminated.
 fn replace_nul_bytes(text: &str) -> String {
     if text.as_bytes().contains(&0) { text.replace('\0', " ") } else { text.to_owned() }
-}
-
-/// Returns the ErrorResponse field "routine" for the one error where drivers need it. pgjdbc and asyncpg read it to
-/// detect a stale prepared statement, which they then prepare again.
-fn error_routine(report: &Report) -> Option<&'static str> {
-    (report.message == "cached plan must not change result type").then_some("RevalidateCachedQuery")
 }
 
 #[cfg(test)]

@@ -293,6 +293,8 @@ pub struct Report {
     pub inner: Option<(String, Option<u32>)>,
     /// The objects that the report is about.
     pub object: ErrorObject,
+    /// The name of the C function that raises this error in PostgreSQL (field `R`). Set only where drivers read it.
+    pub routine: Option<&'static str>,
     /// Whether deadlock detection has raised the error, and not a function. [`outside`] drops the flag, so that each
     /// deadlock is counted once, however many functions its error passes through.
     pub is_new_deadlock: bool,
@@ -361,6 +363,7 @@ impl SqlError {
             place: None,
             inner: None,
             object: ErrorObject::default(),
+            routine: None,
             is_new_deadlock: false,
             is_from_domain_check: false,
         }))
@@ -389,6 +392,13 @@ impl SqlError {
     /// Builds the error "`feature` is not supported yet" (0A000).
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
+    }
+    /// Builds the error for a prepared statement whose result type has changed (0A000). pgjdbc and asyncpg recognize it
+    /// by its routine, and prepare the statement again.
+    pub fn result_type_changed() -> Self {
+        let mut error = Self::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
+        error.0.routine = Some("RevalidateCachedQuery");
+        error
     }
     /// Turns "syntax error at end of input" into a syntax error at the semicolon, as PostgreSQL reports it. Use it if a
     /// terminating semicolon was removed from the statement `text` before parsing.

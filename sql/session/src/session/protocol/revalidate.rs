@@ -12,7 +12,7 @@ use analyzer::{
 };
 use catalog::{
     CatalogSnapshot, FenceOutcome,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     snapshot::SearchPathAndRole,
 };
 use syntax::{Command, parse_one};
@@ -171,7 +171,7 @@ impl Preparer<'_> {
         let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
 
         if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
+            return Err(SqlError::result_type_changed());
         }
 
         let plan = Arc::new(StatementPlan { version, ..plan });
