@@ -186,8 +186,9 @@ pub trait Cursor: Send {
     fn value(&self) -> &[u8];
 }
 
-/// Creates `directory` if it is missing, and checks that files can be created in it.
-pub(crate) fn ensure_writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
+/// Creates `directory` if it is missing, locks it until the result is dropped, and checks that files can be created in
+/// it. RocksDB and raft-engine have locks too, but their errors have no kind for a directory that is in use.
+pub(crate) fn lock_directory(directory: &std::path::Path) -> Result<std::fs::File, EngineError> {
     let directory_error = |description: &str, e: std::io::Error| {
         EngineError::Directory(format!(
             "{description} {}: {e}; check the path and its permissions",
@@ -196,7 +197,18 @@ pub(crate) fn ensure_writable_directory(directory: &std::path::Path) -> Result<(
     };
 
     std::fs::create_dir_all(directory).map_err(|e| directory_error("can't create the directory", e))?;
+
+    let lock = std::fs::File::open(directory).map_err(|e| directory_error("can't open the directory", e))?;
+    lock.try_lock().map_err(|error| match error {
+        std::fs::TryLockError::WouldBlock => EngineError::Directory(format!(
+            "{} is in use by another process; stop it or choose another directory",
+            directory.display()
+        )),
+        std::fs::TryLockError::Error(e) => directory_error("can't lock the directory", e),
+    })?;
+
     let probe = directory.join(".writable");
     std::fs::write(&probe, b"").map_err(|e| directory_error("can't write in", e))?;
-    std::fs::remove_file(&probe).map_err(|e| directory_error("can't remove a file in", e))
+    std::fs::remove_file(&probe).map_err(|e| directory_error("can't remove a file in", e))?;
+    Ok(lock)
 }

@@ -52,6 +52,8 @@ impl MessageExt for EntryMessageExt {
 pub struct FileLog {
     engine: Engine<LogFileSystem>,
     damage: Arc<DamageSlot>,
+    /// The last field, so that the directory is unlocked only after the engine is dropped.
+    _directory_lock: std::fs::File,
 }
 
 impl FileLog {
@@ -67,7 +69,8 @@ impl FileLog {
     /// has the log open, or if the directory cannot be written.
     pub fn open_checked(directory: &Path, integrity: DamageDetection) -> Result<Self, LogError> {
         let DamageDetection { ledger, damage } = integrity;
-        crate::engine::ensure_writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
+        let directory_lock =
+            crate::engine::lock_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
         let path = directory.display();
         let file_error = |error: std::io::Error| LogError::Io(format!("{path}: {error}"));
 
@@ -101,16 +104,13 @@ impl FileLog {
             .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
             .map_err(|error| match log_error(error) {
                 LogError::Corrupt(defect) => LogError::Corrupt(format!("{path}: {defect}")),
-                error if error.to_string().to_lowercase().contains("lock") => LogError::Directory(format!(
-                    "{path} is in use by another process; stop it or choose another directory"
-                )),
                 error => LogError::Directory(format!("can't open the Raft log in {path}: {error}")),
             })?;
 
         if let Some(ledger) = &ledger {
             file_system::record_recovered_files(ledger, directory).map_err(file_error)?;
         }
-        Ok(FileLog { engine, damage })
+        Ok(FileLog { engine, damage, _directory_lock: directory_lock })
     }
 
     /// Converts an error of a read, and reports it if it is damage.

@@ -125,6 +125,8 @@ pub struct RocksEngine {
     reclaimer: Arc<SpaceReclaimer>,
     ledger: Option<Arc<StateLedger>>,
     damage: Arc<DamageSlot>,
+    /// The last field, so that the directory is unlocked only after the database is dropped.
+    _directory_lock: Arc<fs::File>,
 }
 
 /// The subdirectory for snapshot folders. It is inside RocksDB's directory, because ingestion hard-links from it.
@@ -148,7 +150,7 @@ impl RocksEngine {
         integrity: DamageDetection,
     ) -> Result<Self, EngineError> {
         let DamageDetection { ledger, damage } = integrity;
-        super::ensure_writable_directory(directory)?;
+        let directory_lock = super::lock_directory(directory)?;
         // Opening the database deletes files, so the check must come first.
         if let Some(ledger) = &ledger {
             integrity::check_files(ledger, directory)?;
@@ -181,6 +183,7 @@ impl RocksEngine {
             files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
             ledger,
             damage,
+            _directory_lock: Arc::new(directory_lock),
         };
         let unreadable_lock_range = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
         Ok(RocksEngine { unreadable_lock_range, ..engine })
@@ -383,8 +386,6 @@ fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
     let text = error.to_string();
     if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
         EngineError::Corrupt(format!("{path}: {text}"))
-    } else if text.contains("LOCK") || text.contains("lock hold") {
-        EngineError::Directory(format!("{path} is in use by another process; stop it or choose another directory"))
     } else {
         EngineError::Directory(format!("can't open the state in {path}: {text}"))
     }
