@@ -137,8 +137,17 @@ impl Budget {
     }
 
     /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they
-    /// fail with SQLSTATE 53200, after `node` has dropped its caches.
+    /// fail with SQLSTATE 53200, after `node` has dropped its caches. Warns if the limit is above the machine's memory.
     pub fn enforce(self, node: &Arc<Node>) {
+        let machine_bytes = machine_bytes();
+        if self.bytes > machine_bytes {
+            tracing::warn!(
+                limit_bytes = self.bytes,
+                machine_bytes,
+                "--memory is above the machine's memory, so the kernel may kill the process before the limit applies"
+            );
+        }
+
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
         table::memory::measure_with(&PROCESS);
