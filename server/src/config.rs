@@ -308,8 +308,14 @@ impl NodeSettings {
 
         for (flag, address, has_tls) in ports {
             let Some(address) = address.filter(|address| !address.ip().is_loopback()) else { continue };
+            let is_allowed = has_tls || security.insecure;
             ensure!(
-                has_tls || security.insecure,
+                is_allowed || !self.is_single_node(),
+                "{flag} {address} is reachable from other machines without TLS, and needs --join. For a cluster of one, start with {} and either --certs-dir (see flaredb cert) or --insecure",
+                self.cluster_of_one_flags()
+            );
+            ensure!(
+                is_allowed,
                 "{flag} {address} is reachable from other machines without TLS: name certificates with --certs-dir (see flaredb cert), or say --insecure"
             );
             ensure!(
@@ -319,6 +325,16 @@ impl NodeSettings {
         }
 
         Ok(())
+    }
+
+    /// Returns the flags that make this single node a cluster of one, for error messages.
+    fn cluster_of_one_flags(&self) -> String {
+        let data_dir = self.data_dir.display();
+        if self.listen.ip().is_unspecified() {
+            let port = self.listen.port();
+            return format!("--data-dir {data_dir} --advertise HOST:{port} --join HOST:{port}");
+        }
+        format!("--data-dir {data_dir} --join {}", self.advertise)
     }
 }
 

@@ -63,6 +63,7 @@ async fn a_server_without_join_founds_no_cluster() {
         "--config=forgotten.toml",
         "--config=empty.toml",
         "--advertise=db1:26257",
+        "--sql-listen=0.0.0.0:0",
         "--insecure --listen=0.0.0.0:0",
         "--insecure --sql-listen=0.0.0.0:0",
         "--insecure --flight-listen=0.0.0.0:0",
