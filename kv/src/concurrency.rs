@@ -288,10 +288,13 @@ impl MemoryLockGuard {
     }
 
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
+        debug_assert!(commit_ts >= locks.min_exact_commit_ts, "no commit changes what was validated or closed");
+
         locks.last_sequence += 1;
         let sequence = locks.last_sequence;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
+            debug_assert!(lock.sequence == NO_SEQUENCE, "a commit timestamp that readers may have seen is final");
             lock.commit_ts = commit_ts;
             lock.sequence = sequence;
         }

@@ -154,6 +154,10 @@ impl GcSweep {
             WriteKind::Put if !self.passed_visible_version => self.passed_visible_version = true,
             WriteKind::Delete if !self.passed_visible_version && !self.marker_first => {
                 self.passed_visible_version = true;
+                debug_assert!(
+                    self.pending_tombstone.is_none(),
+                    "the previous key's delete marker is already in the garbage"
+                );
                 self.pending_tombstone = Some(key);
             }
             WriteKind::Delete => {

@@ -169,6 +169,8 @@ impl Latches {
             }
         }
 
+        debug_assert!(!self.commands.is_empty() || self.queues.is_empty(), "no latch outlives its command");
+
         // Each successor loses one blocker for each time that it is listed. Those with none left may run.
         successors.retain(|id| {
             let Some(command) = self.commands.get_mut(id) else { return false };

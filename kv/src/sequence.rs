@@ -227,6 +227,7 @@ impl Allocator {
 
     /// Records that `write` has committed.
     pub(crate) fn on_commit(&mut self, write: SequenceWrite, commit_ts: Timestamp) {
+        debug_assert!(write.version == self.version, "no load or other write overlaps a write of the sequence");
         self.version = commit_ts;
         self.stored = write.value;
         self.reserve = self.reserve.saturating_add(write.added_values);

@@ -94,6 +94,10 @@ impl SafePoint {
 
     /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
     pub fn grant(&mut self, store: StoreId, now_ms: u64) -> SafePointGrant {
+        debug_assert!(
+            self.grant.collect_below <= self.grant.refuse_below,
+            "versions are collected only below what the stores refuse"
+        );
         self.granted_ms.insert(store, now_ms);
         self.grant
     }
@@ -124,11 +128,18 @@ impl SafePoint {
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
+        debug_assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
     }
 
     /// Records that the new GC safe point `next` has been persisted, so that it may be sent to the stores.
     pub fn chosen(&mut self, next: Timestamp, now_ms: u64) {
+        debug_assert!(next > self.grant.refuse_below, "safe points only grow");
+        debug_assert!(
+            self.grant.collect_below == self.grant.refuse_below,
+            "the previous safe point has passed all its phases"
+        );
+
         self.grant.refuse_below = self.grant.refuse_below.max(next);
         self.chosen_ms = Some(now_ms);
     }

@@ -120,6 +120,10 @@ impl Tso {
 
     /// The last timestamp that may have been handed out.
     pub fn last(&self) -> Timestamp {
+        debug_assert!(
+            self.last_issued == 0 || self.last_issued >> LOGICAL_BITS < self.bound_ms,
+            "every issued timestamp is below the durable bound"
+        );
         Timestamp(self.last_issued)
     }
     /// The number of requests served and of timestamps issued by this PD.

@@ -212,6 +212,7 @@ impl OldVersions {
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
         let last_sweep = self.last_sweeps.lock().get(&region.id).copied();
+        debug_assert!(last_sweep.is_none_or(|sweep| sweep.safe_point <= safe_point), "a store's safe point only grows");
         let mut plan = if last_sweep.is_some_and(|sweep| sweep.needs_complete_sweep(region.id, safe_point)) {
             SweepPlan::complete(region.range.clone())
         } else {
@@ -309,6 +310,10 @@ impl OldVersions {
                 proposals += 1;
             }
 
+            debug_assert!(
+                resume.as_ref().is_none_or(|key| *key > from),
+                "a sweep visits each record once, in key order"
+            );
             match resume {
                 Some(key) => from = key,
                 None => return Ok(proposals),

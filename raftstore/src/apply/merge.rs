@@ -94,6 +94,11 @@ impl ApplyBatch<'_> {
         let new_region = merge::merged_region(region, &source)
             .ok_or_else(|| corrupt(region, position, "a merge with no neighbour"))?;
         let new_region = Arc::new(new_region);
+        debug_assert!(
+            new_region.range.covers(&region.range) && new_region.range.covers(&source.range),
+            "a merge loses no keys"
+        );
+        debug_assert!(new_region.epoch.version > source.epoch.version, "the merged region supersedes its source");
 
         // The source's data stays where it is, and now belongs to the target. Only its metadata goes.
         let peer = source.peer_on(self.store).ok_or_else(|| corrupt(region, position, "the source was never here"))?;

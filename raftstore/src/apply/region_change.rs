@@ -55,6 +55,14 @@ impl ApplyBatch<'_> {
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
         };
         let regions: Vec<_> = planned.into_iter().map(Arc::new).collect();
+        debug_assert!(
+            regions.windows(2).all(|pair| pair[0].range.end == pair[1].range.start),
+            "the parts of a split are adjacent"
+        );
+        debug_assert!(
+            regions[0].range.start == region.range.start && regions[regions.len() - 1].range.end == region.range.end,
+            "the parts of a split cover the parent"
+        );
 
         // No run may cross a region's border, so cut them in the batch that creates the borders.
         self.cut_runs(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
@@ -121,6 +129,8 @@ impl ApplyBatch<'_> {
 
     /// Replaces the region's metadata by `new_region`, both on disk and for later entries.
     pub(super) fn set_region(&mut self, region: &mut Arc<Region>, new_region: Arc<Region>) {
+        debug_assert!(new_region.epoch > region.epoch, "every change of a region raises its epoch");
+
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new_region.id), keys::encode_region(&new_region)));
         self.pending_regions.lock().insert(new_region.id, new_region.clone());
         *region = new_region;

@@ -120,6 +120,10 @@ impl ApplyRouter {
             self.backlog_bytes -= backlog.waiting_tasks.iter().map(task_bytes).sum::<usize>();
             unrouted_tasks.splice(..0, backlog.waiting_tasks.drain(..));
             self.regions.remove(&region);
+            debug_assert!(
+                !self.is_idle() || (self.regions.is_empty() && self.backlog_bytes == 0),
+                "no entry waits for an idle apply thread"
+            );
         }
     }
 

@@ -198,6 +198,11 @@ impl Replica {
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
     /// metadata.
     pub(super) fn restart_log(&mut self, number: u64) {
+        debug_assert!(
+            self.applied.index == self.pending_writes.applying_index,
+            "no apply task lands on top of a snapshot"
+        );
+
         let SnapshotMeta { position, region, merges, .. } = self.snapshots.record_ready_number(number);
         info!(
             region = region.id.0,
@@ -218,6 +223,7 @@ impl Replica {
     /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
+            debug_assert!(position.index >= self.applied.index, "a snapshot never takes the applied index back");
             self.applied = position;
             self.pending_writes.applying_index = position.index;
             self.node.advance_apply_to(position.index.0);

@@ -476,6 +476,8 @@ impl Replica {
     /// Adopts the region's new metadata. After a split or merge, an outgoing Raft snapshot with the old key range is no
     /// longer sent.
     pub(super) fn set_region(&mut self, region: Arc<Region>) {
+        debug_assert!(region.epoch > self.region.epoch, "a replica learns of the changes of its region in order");
+
         if let Some(peer) = region.peer(self.peer.id) {
             self.peer = peer;
         }

@@ -537,6 +537,10 @@ impl Replica {
             self.applied,
         );
 
+        debug_assert!(
+            position.index <= self.pending_writes.applying_index,
+            "only entries handed to the applier are applied"
+        );
         self.applied = position;
 
         for mut outcome in outcomes {
@@ -714,6 +718,9 @@ impl Replica {
 
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
+            debug_assert!(last.index > self.pending_writes.applying_index.0, "entries go to the applier in order");
+            debug_assert!(last.index <= self.node.raft.raft_log.committed, "only committed entries are applied");
+            debug_assert!(last.index <= self.node.raft.raft_log.persisted, "only entries on disk are applied");
             self.pending_writes.applying_index = LogIndex(last.index);
         }
         let committed = self.defer_commit_merge(committed, out);
@@ -728,6 +735,10 @@ impl Replica {
             self.pending_writes.held_ready_number = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
+            debug_assert!(
+                self.pending_writes.vote_ready_number <= self.pending_writes.persisted_ready_number,
+                "a promise leaves only after the term and the vote are on disk"
+            );
             out.messages.extend(promises);
             self.on_persisted(number);
         }
@@ -745,6 +756,7 @@ impl Replica {
         }
 
         let entries = ready.take_entries();
+        debug_assert!(entries.is_empty() || ready.must_sync(), "new entries are synced");
         self.truncation.on_appended(&entries);
         let storage = self.node.mut_store();
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
@@ -753,6 +765,7 @@ impl Replica {
         if let Some(hard_state) = ready.hs() {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
+                debug_assert!(ready.must_sync(), "a new term or vote is synced");
                 self.pending_writes.vote_ready_number = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
@@ -831,6 +844,11 @@ impl Replica {
         let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
         let last = self.node.store().last().index;
         let Some(index) = self.truncation.due_index(last, planted_end) else { return };
+        debug_assert!(index <= self.applied.index, "only applied entries are truncated");
+        debug_assert!(
+            planted_end.is_some() || !self.truncation.needs_engine_sync(index),
+            "the state engine holds the truncated entries durably"
+        );
 
         let position = match raft::Storage::term(self.node.store(), index.0) {
             Ok(term) => Position { index, term: Term(term) },

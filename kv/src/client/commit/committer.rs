@@ -376,6 +376,8 @@ impl Committer {
             return;
         }
 
+        debug_assert!(self.is_fully_prewritten(), "no mutation is lost when a request is split");
+
         // All keys are locked, which already commits an async commit.
         if request.protocol == Protocol::Async && !self.fell_back_to_2pc {
             return self.finish_committed(self.min_commit_ts, effects);
@@ -425,6 +427,8 @@ impl Committer {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
             Event::Timestamp(Ok(commit_ts)) => {
+                debug_assert!(self.is_fully_prewritten(), "the primary is committed only after all keys are locked");
+
                 // Only the primary's run decides the outcome. The others are committed in the background.
                 let primary_run = self.prewritten_ranges.iter().position(|run| run.start == 0);
                 let run = self.prewritten_ranges.swap_remove(primary_run.expect("the primary is prewritten"));
@@ -523,6 +527,11 @@ impl Committer {
         }
     }
 
+    /// Returns whether the stores have confirmed the locks of all mutations.
+    fn is_fully_prewritten(&self) -> bool {
+        self.prewritten_ranges.iter().map(MutationRange::len).sum::<usize>() == self.mutations.len()
+    }
+
     fn allocate_send_id(&mut self) -> SendId {
         self.next_id += 1;
         self.next_id
@@ -530,6 +539,15 @@ impl Committer {
 
     /// Emits the first prewrite of `run`, under a new id.
     fn prewrite(&mut self, run: MutationRange, protocol: Protocol, may_have_executed: bool, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            protocol != Protocol::OnePc || run.len() == self.mutations.len(),
+            "a 1PC has all keys of its transaction"
+        );
+        debug_assert!(
+            protocol != Protocol::Async || !self.has_reads || self.validated_ts.is_some(),
+            "the reads are validated before the locks that decide an async commit"
+        );
+
         let id = self.allocate_send_id();
         self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
 
@@ -556,6 +574,11 @@ impl Committer {
     /// Finishes the commit successfully, and emits the effect that commits the remaining locks in the background. For
     /// an async commit, these include the keys whose prewrite response has not arrived.
     fn finish_committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            !matches!(self.phase, Phase::Validating { .. } | Phase::Timestamp),
+            "the secondaries are committed only after the decision"
+        );
+
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
         if self.is_async_commit {
             runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
@@ -584,6 +607,11 @@ impl Committer {
 
     /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            !self.is_one_pc_response_lost || matches!(self.phase, Phase::CheckingPrimary { .. }),
+            "a 1PC without a response counts as failed only once its primary is rolled back"
+        );
+
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
         runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
         runs.sort_by_key(|run| run.start);

@@ -491,6 +491,10 @@ impl CommitDriver {
         };
         let min_commit_ts =
             if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
+        debug_assert!(
+            protocol == Protocol::TwoPc || self.job.locks_to_verify.is_empty() || self.job.lock_lease_end.is_some(),
+            "row locks without a lease are verified between two phases"
+        );
         let request = PrewriteRequest {
             allows_runs: protocol == Protocol::TwoPc && run.len() >= self.job.client.min_run_keys(),
             mutations: self.mutations[run].to_vec(),
@@ -582,6 +586,7 @@ impl CommitDriver {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
 
+        debug_assert!(run.start == 0, "the request that decides the commit has the primary");
         let body = Body::Commit(self.commit_request(&run, commit_ts));
         let attempt = self.job.client.send_once(&route, body, timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
