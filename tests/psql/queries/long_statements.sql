@@ -66,3 +66,7 @@ CREATE VIEW deep AS :deep;
 SELECT format('CREATE FUNCTION deep() RETURNS int LANGUAGE sql AS %L', :'deep') \gexec
 SELECT format('DO $$ BEGIN EXECUTE %L; END $$', :'deep') \gexec
 SELECT 'SELECT 1' || repeat(' UNION ALL SELECT 1', 100000) \gexec
+
+\echo Paths and patterns.
+SELECT jsonb_path_query_first('1', ('$' || repeat(' + 1', 500))::jsonpath) AS total;
+SELECT 'a' ~ (repeat('(', 1000) || 'a' || repeat(')', 1000)) AS matches;

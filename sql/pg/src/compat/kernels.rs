@@ -19,6 +19,7 @@ use crate::{
         self, forms, input_values,
         names::{self, NameResolver},
     },
+    parse::value_nesting,
 };
 
 /// The `pg_proc.oid` of each function, and its kernel.
@@ -128,6 +129,9 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
 fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text), Value::Text(name)] = arguments else { return Ok(Value::Null) };
     let (type_oid, type_mod) = NameResolver::new(call.session).find_type(name)?;
+    if type_oid == oid::JSONPATH {
+        value_nesting::check_jsonpath(text.as_bytes())?;
+    }
     if crate::oids::definer_of_type(type_oid).is_none() && names::kind_of(type_oid).is_none() {
         return call_original(OID, call, arguments);
     }

@@ -11,7 +11,10 @@ use super::{
     base_type::{self, BaseType},
     int_argument, invalid_parameter_error, make_array, text_argument,
 };
-use crate::{collation::LetterRules, parse::regex_locale};
+use crate::{
+    collation::LetterRules,
+    parse::{back_references, regex_locale, value_nesting},
+};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "citext",
@@ -108,7 +111,8 @@ fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
         regex_locale::expand_arguments(row.oid, &arguments)?
     };
     if regex_locale::takes_pattern(row.oid) {
-        crate::parse::back_references::check(&arguments)?;
+        value_nesting::check_regex(&arguments)?;
+        back_references::check(&arguments)?;
     }
 
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {

@@ -31,7 +31,7 @@ use crate::{
     },
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
     oids::{FIRST_USER, OWN_FUNCTIONS},
-    parse::regex_locale,
+    parse::{back_references, regex_locale, value_nesting},
 };
 
 /// How FlareDB implements a built-in function in place of the rupg library's version.
@@ -371,10 +371,11 @@ pub fn function_row(function: u32) -> Option<Arc<catalog::Function>> {
     catalog::function(replaced.map_or(function, |row| row.oid))
 }
 
-/// Returns whether the type is an exact number, an interval, a row type, or an array, range or domain of such a type. A
-/// cast from text to it is a call of [`kernels::cast_from_text`], which checks the domains within the value.
-fn may_contain_number(type_oid: u32) -> bool {
-    use rupg_types::oid::{INT2, INT4, INT8, INTERVAL, NUMERIC};
+/// Returns whether the type is an exact number, an interval, a `jsonpath`, a row type, or an array, range or domain of
+/// such a type. A cast from text to it is a call of [`kernels::cast_from_text`], which checks the domains within the
+/// value and the depth of a `jsonpath`.
+fn needs_checked_input(type_oid: u32) -> bool {
+    use rupg_types::oid::{INT2, INT4, INT8, INTERVAL, JSONPATH, NUMERIC};
 
     let Some(row) = catalog::type_of(type_oid) else { return false };
     let parts = [
@@ -383,9 +384,9 @@ fn may_contain_number(type_oid: u32) -> bool {
         row.range().map(|range| range.subtype),
         row.domain().map(|domain| domain.base),
     ];
-    [INT2, INT4, INT8, NUMERIC, OID, INTERVAL].contains(&type_oid)
+    [INT2, INT4, INT8, NUMERIC, OID, INTERVAL, JSONPATH].contains(&type_oid)
         || row.is_row()
-        || parts.into_iter().flatten().any(|part| part != 0 && may_contain_number(part))
+        || parts.into_iter().flatten().any(|part| part != 0 && needs_checked_input(part))
 }
 
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
@@ -397,7 +398,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
 
         if let ExprKind::CoerceViaIo(value, _) = &expr.kind
             && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
-            && may_contain_number(expr.ty)
+            && needs_checked_input(expr.ty)
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
@@ -514,7 +515,8 @@ pub(crate) fn call(
     let arguments = with_locale_pattern(oid, arguments, cases)?;
     let arguments = &*arguments;
     if regex_locale::takes_pattern(oid) {
-        crate::parse::back_references::check(arguments)?;
+        value_nesting::check_regex(arguments)?;
+        back_references::check(arguments)?;
     }
 
     let kernel = |arguments: &[Value]| {
@@ -688,7 +690,8 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
         let pair = if ILIKE.contains(function) { lowercase_operands(&pair, cases)? } else { pair.into() };
         let pair = with_locale_pattern(*function, &pair, cases)?;
         if regex_locale::takes_pattern(*function) {
-            crate::parse::back_references::check(&pair)?;
+            value_nesting::check_regex(&pair)?;
+            back_references::check(&pair)?;
         }
 
         if kernel(call, &pair)? == Value::Bool(*any) {

@@ -12,7 +12,7 @@ use super::{
     contains, element_type, input_values, names,
     types::register_type,
 };
-use crate::catalog;
+use crate::{catalog, parse::value_nesting};
 
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
 pub(crate) type ValueTransform<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
@@ -72,9 +72,15 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
     if let Some(base) = find_by_oid(base_oid) {
         return check_typmod(base_oid, Value::Text((base.input)(text)?), type_mod);
     }
+    if base_oid == oid::JSONPATH {
+        value_nesting::check_jsonpath(text.as_bytes())?;
+        return rupg_func::input(base_oid, text, type_mod, session);
+    }
 
     register_type(type_oid);
-    if !contains(base_oid, &|part| names::kind_of(part).is_some() || find_by_oid(part).is_some()) {
+    let has_own_input =
+        |part: u32| part == oid::JSONPATH || names::kind_of(part).is_some() || find_by_oid(part).is_some();
+    if !contains(base_oid, &has_own_input) {
         let value = rupg_func::input(base_oid, text, type_mod, session)?;
         return input_values::validate_parsed(base_oid, text, value);
     }

@@ -130,7 +130,7 @@ fn take_quantifier(rest: &mut &[u8]) -> (bool, bool) {
 }
 
 /// Returns the text after a bracket expression. `text` starts after the `[`.
-fn skip_bracket_expression(text: &[u8]) -> &[u8] {
+pub(super) fn skip_bracket_expression(text: &[u8]) -> &[u8] {
     let text = text.strip_prefix(b"^").unwrap_or(text);
     let mut rest = text.strip_prefix(b"]").unwrap_or(text);
     loop {

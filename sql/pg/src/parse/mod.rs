@@ -15,4 +15,5 @@ pub(crate) mod regex_locale;
 pub mod settings;
 pub(crate) mod subject;
 pub(crate) mod tokens;
+pub(crate) mod value_nesting;
 pub mod walk;

@@ -113,6 +113,14 @@ fn depth(text: &str) -> usize {
             continue;
         }
 
+        // CASE without AS can be a column's label too, which no END closes.
+        while group.is_case
+            && cannot_be_in_case(next.kind, source)
+            && let Some(outer) = outer_groups.pop()
+        {
+            group.close(outer);
+        }
+
         let is_case = next.kind == token::CASE;
         let closes_group = matches!(source, ")" | "]") || (next.kind == token::END_P && group.is_case);
         if is_case || matches!(source, "(" | "[") {
@@ -130,6 +138,11 @@ fn depth(text: &str) -> usize {
     group.into_depth()
 }
 
+/// Returns whether a token cannot stand between CASE and END, except within parentheses or brackets.
+fn cannot_be_in_case(kind: u16, source: &str) -> bool {
+    matches!(source, ")" | "]" | "," | ";") || matches!(kind, token::UNION | token::INTERSECT | token::EXCEPT)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,6 +156,7 @@ mod tests {
             format!("SELECT CASE{} END", " WHEN a + 1 = 2 THEN b * 2".repeat(1000)),
             format!("SELECT a IN (1{})", ", -1".repeat(1000)),
             format!("SELECT 1{}", ", 1 AS case".repeat(1000)),
+            format!("SELECT 1{}", ", 1 case".repeat(1000)),
             format!("SELECT '{signs}', E'\\'{signs}', $x$'{signs}$x$ AS \"{signs}\" /* {signs} */ -- {signs}"),
         ] {
             assert!(depth(&text) < 10, "{text}");
@@ -169,6 +183,12 @@ mod tests {
         for link in links {
             assert!(depth(&format!("SELECT a{}", link.repeat(100))) >= 100, "{link}");
         }
+    }
+
+    #[test]
+    fn a_label_named_case_hides_no_set_operation() {
+        let link = format!(" case{} end", " UNION SELECT a".repeat(10));
+        assert!(depth(&format!("SELECT a{}", format!("{link} UNION SELECT a").repeat(10))) >= 110);
     }
 
     #[test]

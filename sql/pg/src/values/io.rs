@@ -17,6 +17,7 @@ use crate::{
     functions::domains,
     kernel::{self, register_type},
     oids::FIRST_USER,
+    parse::value_nesting,
     runtime::Runtime,
 };
 
@@ -133,6 +134,9 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
         return value;
     }
+    if oid == oid::JSONPATH {
+        value_nesting::check_jsonpath(bytes)?;
+    }
     if oid == oid::ANYARRAY
         && let Some(element_type) = binary_array_type(bytes)
     {
@@ -154,11 +158,13 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             Ok(value)
         }
         None if is_row(oid) => receive_row(&mut Recv::new(bytes), session_snapshot),
-        Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ) => {
+        Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ | oid::JSONPATH) => {
             let mut first_error = None;
             let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
                 let received = match element {
-                    oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), session_snapshot),
+                    oid::TSQUERY | oid::TIMETZ | oid::JSONPATH => {
+                        receive(element, type_mod, bytes.rest(), session_snapshot)
+                    }
                     _ => receive_row(bytes, session_snapshot),
                 };
                 Ok(received.unwrap_or_else(|error| {

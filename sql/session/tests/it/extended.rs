@@ -262,6 +262,16 @@ async fn deepest_statements() {
         assert_eq!(simple(&mut session, &sql).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
     }
 
+    // A path's operators are counted before it is parsed, which would give a syntax error here.
+    let path = format!("repeat('*', {})", pg::stack::MAX_PARSE_DEPTH + 1);
+    for sql in [
+        format!("select {path}::jsonpath"),
+        format!("select ('{{' || {path} || '}}')::jsonpath[]"),
+        format!("select pg_input_is_valid({path}, 'jsonpath')"),
+    ] {
+        assert_eq!(simple(&mut session, &sql).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX, "{sql}");
+    }
+
     // The grammar takes this one, so the analyser must refuse it.
     let too_deep = format!("create view v as select a{} from one", " * a".repeat(pg::stack::MAX_DEPTH + 1));
     assert_eq!(simple(&mut session, &too_deep).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
