@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_regex_is_refused_from_the_first_level_beyond_the_limit() {
-        let check = |levels: usize| check_regex(&[Value::Null, Value::Text("(".repeat(levels).into())]);
+        let check = |levels: usize| check_regex(&[Value::Null, Value::Text("(".repeat(levels))]);
         assert!(check(MAX_DEPTH).is_ok());
         assert!(check(MAX_DEPTH + 1).is_err());
     }
