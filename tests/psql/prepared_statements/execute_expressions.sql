@@ -35,3 +35,28 @@ EXECUTE is_old(now());
 -- A statement without parameters ignores its arguments.
 PREPARE constant AS SELECT 1 AS one;
 EXECUTE constant(1 / 0);
+-- CREATE TABLE AS looks for an existing table before it looks at its EXECUTE.
+\set QUIET off
+\set VERBOSITY terse
+CREATE SEQUENCE calls;
+CREATE TABLE pairs AS EXECUTE pair(nextval('calls'), 0);
+CREATE TABLE pairs AS EXECUTE pair(nextval('calls'), 0);
+CREATE TABLE IF NOT EXISTS pairs AS EXECUTE pair(nextval('calls'), 0);
+CREATE TABLE IF NOT EXISTS pairs AS EXECUTE missing(nextval('calls'));
+EXPLAIN ANALYZE CREATE TABLE IF NOT EXISTS pairs AS EXECUTE pair(nextval('calls'), 0);
+SELECT currval('calls');
+-- WITH NO DATA computes the arguments, and has the tag of the prepared query.
+CREATE TABLE no_pairs AS EXECUTE pair(nextval('calls'), 0) WITH NO DATA;
+CREATE TABLE no_rows AS SELECT 1 AS one WITH NO DATA;
+SELECT currval('calls'), count(*) FROM no_pairs;
+-- A missing privilege is reported before the refusal to lock or change the rows of a materialized view.
+\set QUIET on
+\set VERBOSITY sqlstate
+CREATE MATERIALIZED VIEW frozen AS SELECT 1 AS k;
+CREATE UNIQUE INDEX ON frozen (k);
+SELECT * FROM frozen WHERE k = 1 FOR UPDATE;
+DELETE FROM frozen WHERE k = 1;
+SET ROLE pg_monitor;
+SELECT * FROM frozen WHERE k = 1 FOR UPDATE;
+DELETE FROM frozen WHERE k = 1;
+RESET ROLE;

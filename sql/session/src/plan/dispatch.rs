@@ -175,7 +175,11 @@ impl StatementPlanner {
 
 fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
     let plan = StatementPlan::query(statement, catalog)?;
-    check_no_matview_write(&plan, catalog)?;
+    if let Err(error) = check_no_matview_write(&plan, catalog) {
+        // As in PostgreSQL, a missing privilege is reported first.
+        plan.check_privileges()?;
+        return Err(error);
+    }
     Ok(plan)
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use analyzer::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
 use catalog::{
     access::{Class, Securable},
-    error::{SqlError, SqlResult},
+    error::{Severity, SqlError, SqlResult, SqlState},
     role::{acl, protection::Protection},
     types::{Datum, PgType},
 };
@@ -44,14 +44,21 @@ impl Session {
             self.open_transaction(false)?;
             self.transaction().admit_write("CREATE TABLE AS", false)?;
 
-            let (create, types, params) = self.resolve_execute(create, types, params).await?;
-            let outcome = self.create_and_fill_table(&create, &types, &params, false).await?;
+            let is_execute = is_from_execute(create)?;
+            let outcome = if is_execute && self.skip_if_exists(&create.table)? {
+                CreateAsOutcome::Nothing
+            } else {
+                let (create, types, params) = self.resolve_execute(create, types, params).await?;
+                self.create_and_fill_table(&create, &types, &params, false).await?
+            };
             if single {
                 self.commit().await?;
             }
 
             let tag = match outcome {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
+                // PostgreSQL reports the tag of the prepared query, which it starts even for WITH NO DATA.
+                CreateAsOutcome::Empty if is_execute => "SELECT 0".to_owned(),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
             };
             Ok(RunningStatement::completed(tag))
@@ -80,6 +87,25 @@ impl Session {
         set_protection(&mut self.transaction(), saved_protection)?;
 
         self.finish_result_table(create, name, is_view).await.map(|()| outcome)
+    }
+
+    /// Returns `true`, with a notice, if `table` exists and IF NOT EXISTS skips the statement. If it exists, fails with
+    /// 42P07 without that clause. This comes before [`Self::resolve_execute`], because arguments may have side effects.
+    pub(super) fn skip_if_exists(&mut self, table: &CreateTable) -> SqlResult<bool> {
+        let (name, exists) = self.view().resolve_new_name(table)?;
+        if !exists {
+            return Ok(false);
+        }
+        self.transaction.check_schema_current(&self.catalog)?;
+
+        let message = format!("relation \"{}\" already exists", name.name);
+        if !table.if_not_exists {
+            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
+
+        let notice = SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, format!("{message}, skipping"));
+        self.outbox.add_notice(notice);
+        Ok(true)
     }
 
     /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
@@ -171,6 +197,12 @@ impl Session {
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
         self.start_portal(&mut portal, false).await?.inserted_rows()
     }
+}
+
+/// Returns whether the statement is CREATE TABLE AS EXECUTE.
+pub(super) fn is_from_execute(create: &CreateTableAs) -> SqlResult<bool> {
+    let command = parse_one(&create.query)?;
+    Ok(matches!(command, Command::Execute(_)))
 }
 
 /// Returns the text that the positions of the INSERT into `table` refer to, and that INSERT.

@@ -27,7 +27,7 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{allow_owner_to_fill, insert_command, set_protection},
+    create_as::{allow_owner_to_fill, insert_command, is_from_execute, set_protection},
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -169,6 +169,10 @@ impl Session {
             Some(Utility::CreateMaterializedView(create)) => (create, true),
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
+
+        if is_from_execute(&create)? && self.skip_if_exists(&create.table)? {
+            return Ok(Vec::new());
+        }
 
         let (create, types, params) = self.resolve_execute(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
