@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proto::{Cf, LogIndex, Region, Term, wire, wire::RegionError};
 use tracing::info;
 
-use super::{ApplyBatch, corrupt, region_change::RegionChangeResult, tombstone_writes};
+use super::{ApplyBatch, corrupt_entry_error, region_change::RegionChangeResult, tombstone_writes};
 use crate::{
     effect::{MergeStep, RegionChange},
     engine::{EngineError, WriteOp},
@@ -24,8 +24,8 @@ impl ApplyBatch<'_> {
         position: Position,
         prepare: wire::PrepareMerge,
     ) -> Result<RegionChangeResult, EngineError> {
-        let into = prepare.into.ok_or_else(|| corrupt(region, position, "a merge without a target"))?;
-        let into = Region::try_from(into).map_err(|e| corrupt(region, position, e))?;
+        let into = prepare.into.ok_or_else(|| corrupt_entry_error(region, position, "a merge without a target"))?;
+        let into = Region::try_from(into).map_err(|e| corrupt_entry_error(region, position, e))?;
         if let Err(message) = merge::check_mergeable(region, &into) {
             return Ok(Err(RegionError { kind: None, message }));
         }
@@ -55,7 +55,7 @@ impl ApplyBatch<'_> {
     ) -> Result<RegionChangeResult, EngineError> {
         let record = self.read_merge_state(region)?;
         if record.prepared.is_none() {
-            return Err(corrupt(region, position, "a merge is rolled back that was not prepared"));
+            return Err(corrupt_entry_error(region, position, "a merge is rolled back that was not prepared"));
         }
 
         self.write_merge_state(region, MergeState { prepared: None, ..record });
@@ -86,13 +86,13 @@ impl ApplyBatch<'_> {
         position: Position,
         commit: wire::CommitMerge,
     ) -> Result<RegionChangeResult, EngineError> {
-        let source = commit.source.ok_or_else(|| corrupt(region, position, "a merge without a source"))?;
-        let source = Region::try_from(source).map_err(|e| corrupt(region, position, e))?;
+        let source = commit.source.ok_or_else(|| corrupt_entry_error(region, position, "a merge without a source"))?;
+        let source = Region::try_from(source).map_err(|e| corrupt_entry_error(region, position, e))?;
         let prepare_position = Position { index: LogIndex(commit.index), term: Term(commit.term) };
         self.check_source(region, position, &source, prepare_position)?;
 
         let new_region = merge::merged_region(region, &source)
-            .ok_or_else(|| corrupt(region, position, "a merge with no neighbour"))?;
+            .ok_or_else(|| corrupt_entry_error(region, position, "a merge with no neighbour"))?;
         let new_region = Arc::new(new_region);
         debug_assert!(
             new_region.range.covers(&region.range) && new_region.range.covers(&source.range),
@@ -101,7 +101,9 @@ impl ApplyBatch<'_> {
         debug_assert!(new_region.epoch.version > source.epoch.version, "the merged region supersedes its source");
 
         // The source's data stays where it is, and now belongs to the target. Only its metadata goes.
-        let peer = source.peer_on(self.store).ok_or_else(|| corrupt(region, position, "the source was never here"))?;
+        let peer = source
+            .peer_on(self.store)
+            .ok_or_else(|| corrupt_entry_error(region, position, "the source was never here"))?;
         let merged = Some((new_region.id, new_region.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));
@@ -129,8 +131,9 @@ impl ApplyBatch<'_> {
         source: &Region,
         prepare_position: Position,
     ) -> Result<(), EngineError> {
-        let mismatch =
-            |description: &str| corrupt(region, position, format!("it takes over {}, {description}", source.id));
+        let mismatch = |description: &str| {
+            corrupt_entry_error(region, position, format!("it takes over {}, {description}", source.id))
+        };
 
         let local_source = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| mismatch("which is not here"))?;
         let local_source = keys::decode_region(&local_source).map_err(|e| mismatch(&e.to_string()))?;

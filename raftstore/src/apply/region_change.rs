@@ -10,7 +10,7 @@ use proto::{
 use raft::eraftpb::Entry;
 use tracing::info;
 
-use super::{ApplyBatch, corrupt, destroy::clear_range_ops};
+use super::{ApplyBatch, corrupt_entry_error, destroy::clear_range_ops};
 use crate::{
     effect::RegionChange,
     engine::{EngineError, WriteOp},
@@ -30,7 +30,9 @@ impl ApplyBatch<'_> {
         position: Position,
         change: wire::RegionChange,
     ) -> Result<RegionChangeResult, EngineError> {
-        let kind = change.kind.ok_or_else(|| corrupt(region, position, "a change that this version does not know"))?;
+        let kind = change
+            .kind
+            .ok_or_else(|| corrupt_entry_error(region, position, "a change that this version does not know"))?;
         if let Err(refusal) = self.check_term_and_epoch(region, position, change.epoch, change.term) {
             return Ok(Err(refusal));
         }
@@ -85,7 +87,7 @@ impl ApplyBatch<'_> {
         let peer = new.peer_on(self.store);
         let snapshot = self.base_snapshot.get_or_init(|| self.engine.snapshot());
         if snapshot.get(Cf::Meta, &keys::region_key(new.id))?.is_some() {
-            return Err(corrupt(new, position, "it is split off here and exists already"));
+            return Err(corrupt_entry_error(new, position, "it is split off here and exists already"));
         }
 
         if peer.is_none() || snapshot.get(Cf::Meta, &keys::tombstone_key(new.id))?.is_some() {
@@ -105,15 +107,16 @@ impl ApplyBatch<'_> {
         position: Position,
         entry: &Entry,
     ) -> Result<RegionChangeResult, EngineError> {
-        let change = message::decode_conf_change(&entry.data).map_err(|e| corrupt(region, position, e))?;
-        let context = wire::Membership::decode(entry.context.clone()).map_err(|e| corrupt(region, position, e))?;
+        let change = message::decode_conf_change(&entry.data).map_err(|e| corrupt_entry_error(region, position, e))?;
+        let context =
+            wire::Membership::decode(entry.context.clone()).map_err(|e| corrupt_entry_error(region, position, e))?;
 
         if let Err(refusal) = self.check_term_and_epoch(region, position, context.epoch, context.term) {
             return Ok(Err(refusal));
         }
 
         let peers = context.peers.into_iter().map(Peer::try_from).collect::<Result<Vec<_>, _>>();
-        let peers = peers.map_err(|e| corrupt(region, position, e))?;
+        let peers = peers.map_err(|e| corrupt_entry_error(region, position, e))?;
 
         let new_region = Arc::new(membership::with_peers(region, peers));
         self.set_region(region, new_region.clone());

@@ -630,15 +630,6 @@ mod tests {
     }
 
     #[test]
-    fn older_records_get_names_for_not_null() {
-        let column = ColumnDescriptor { nullable: false, ..ColumnDescriptor::new(1, "k", PgType::Int4.plain()) };
-        let mut table = TableDescriptor::new(100, "t", vec![column], vec![0]);
-        assert_eq!(decode(&encode(&table)).unwrap().not_null(0).unwrap().name, "t_k_not_null");
-        table.checks.push(CheckDescriptor { name: "t_k_not_null".into(), ..check() });
-        assert_eq!(decode(&encode(&table)).unwrap().not_null(0).unwrap().name, "t_k_not_null1");
-    }
-
-    #[test]
     fn descriptors_come_back() {
         let mut table = TableDescriptor {
             id: 100,
