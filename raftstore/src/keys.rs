@@ -139,6 +139,8 @@ pub fn snapshot_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX]), Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX + 1]))
 }
 
+/// Checks a record's leading format version, and returns the bytes after it. `body` is their required length, if it
+/// is fixed. `description` names the record in errors.
 fn strip_version<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
     match bytes.split_first() {
         Some((&FORMAT_VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
@@ -192,6 +194,7 @@ pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
 
 /// Encodes a tombstone record.
 pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
+    // The format version, and at most five u64 fields.
     let mut value = BytesMut::with_capacity(41);
     value.put_u8(FORMAT_VERSION);
     value.put_u64(tombstone.peer.0);
@@ -208,6 +211,7 @@ pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
 pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     let description = "tombstone";
     let mut rest = strip_version(description, bytes, None)?;
+    // There are three u64 fields, and two more if the region was merged into another.
     if ![24, 40].contains(&rest.len()) {
         return Err(bad_record(description, format!("{} bytes after the version", rest.len())));
     }

@@ -25,9 +25,11 @@ struct ApplyContext {
 }
 
 impl ApplyContext {
+    /// Applies committed entries to the state engine, and returns the event that reports the results to the store.
     fn apply(&self, tasks: Vec<ApplyTask>) -> Result<Event, String> {
         let started_at = self.clock.now();
         let results = self.applier.run(tasks).map_err(|error| {
+            // Record that the damage keeps this store from applying its log, and does not just fail some reads.
             if matches!(error, EngineError::Corrupt(_)) {
                 self.handle.damage().block_apply();
             }
@@ -42,6 +44,7 @@ impl ApplyContext {
             }
         }
 
+        // A consistency check entry leaves an engine snapshot, which is hashed in the background to compare replicas.
         for hash_task in self.applier.take_marked() {
             self.hasher.push(hash_task);
         }

@@ -37,6 +37,7 @@ impl Queue {
 }
 
 impl HashWorker {
+    /// Starts the low-priority thread that hashes regions, and keeps the results for comparison with other replicas.
     pub(super) fn start(handle: StoreHandle) -> std::io::Result<HashWorker> {
         let (sender, tasks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
         let thread_handle = handle.clone();

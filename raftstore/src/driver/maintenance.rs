@@ -44,6 +44,7 @@ impl MaintenanceTrigger {
 }
 
 impl MaintenanceThread {
+    /// Starts the thread. It polls the disk's free space and damage, and syncs the state engine on request.
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
         // The channel needs room for only two commands: one `SyncAndPurge` and the final `End`.
         let (sender, commands) = mpsc::sync_channel(2);
@@ -57,12 +58,14 @@ impl MaintenanceThread {
             let mut checks = 0_u64;
             loop {
                 handle.disk_free(free_bytes());
+                // Damage is reported once. Compactions stop, because one that reads a damaged file would fail.
                 if !is_damaged && engine.damage().is_set() {
                     is_damaged = true;
                     handle.mark_damaged();
                     engine.pause_compactions().map_err(|e| format!("pausing the compactions failed: {e}"))?;
                 }
 
+                // The debt says how far compactions lag behind the writes, from 0 to 100.
                 let debt =
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
                 handle.counters().compaction_debt.set(debt.into());

@@ -133,6 +133,7 @@ impl RunningStore {
             workers: WorkerTurnState::default(),
         };
 
+        // `shared` holds the loop's state while its thread is parked, so that worker threads can borrow it.
         let shared = Arc::new(Mutex::new(Some(store_loop)));
         let thread_shared = shared.clone();
         let is_stopping = stopping.clone();
@@ -213,6 +214,7 @@ fn run(
     // waiting for a tick.
     let mut is_first = true;
     loop {
+        // Take the state back from the worker threads. A failure that one of them has hit ends the store here.
         *held_loop = shared.lock().take();
         let Some(store_loop) = held_loop else { return Ok(()) };
         if let Some(reason) = store_loop.workers.failure.take() {
@@ -284,11 +286,14 @@ impl StoreLoop {
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
         let started_at = self.clock.now();
+        // A worker has its own client to serve, so it declines after a recent slow turn, or if it could block on the
+        // apply backlog.
         let may_be_slow = Some(started_at) < self.workers.backoff_until || self.applier.is_full();
         if self.workers.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
 
+        // A worker applies only a single small write of a region that this store leads. The rest is left to the loop.
         let turns = || {
             let mut events = self.handle.take_events();
             while self.process_events(events)? && is_one_small_write(&self.apply_tasks) {
@@ -338,6 +343,7 @@ impl StoreLoop {
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
     /// whether a region that this store leads has entries to apply, or entries have waited for the apply thread.
     fn process_events(&mut self, mut events: Vec<Event>) -> Result<bool, String> {
+        // Finished work of the apply thread becomes events, and releases the tasks that were queued behind it.
         let task_count = self.apply_tasks.len();
         self.applier.collect_results(&mut events, &mut self.apply_tasks)?;
         let has_late_tasks = self.apply_tasks.len() > task_count;
@@ -370,7 +376,8 @@ impl StoreLoop {
         let sync = self.writes.iter().any(|write| write.sync);
 
         let started_at = self.clock.now();
-        self.count_log_write();
+        self.record_log_write_metrics();
+        // The write shows in the traces of the proposals that it contains, until `_spans` is dropped.
         let _spans = self.handle.counters().traced_proposals.record_log_write(sync, |region| {
             let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
@@ -386,7 +393,7 @@ impl StoreLoop {
         Ok(Some(Event::LogWritten(last)))
     }
 
-    fn count_log_write(&self) {
+    fn record_log_write_metrics(&self) {
         let regions = || self.writes.iter().flat_map(|write| &write.batch.regions);
         let bytes: usize = regions().flat_map(|(_, log)| &log.entries).map(|entry| entry.data.len()).sum();
         self.handle.counters().log_write_regions.observe(regions().count() as f64);

@@ -51,6 +51,7 @@ impl SnapshotWorkers {
         Ok(snapshots)
     }
 
+    /// Starts a thread that runs snapshot tasks in order, and returns its queue. An error or panic stops the store.
     fn spawn_worker(
         &mut self,
         name: &str,

@@ -16,13 +16,13 @@ const BULK_NICENESS: i32 = 5;
 
 /// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
 pub(super) fn set_time_slice(slice_ns: u64) {
-    set_attributes(slice_ns, 0);
+    set_scheduler_attributes(slice_ns, 0);
 }
 
 /// Lowers the priority of the calling thread for good, and gives it the default time slice. Threads that it starts
 /// inherit both. Call it once, on a thread that applies, flushes or computes for large statements.
 pub fn become_bulk_thread() {
-    set_attributes(DEFAULT_SLICE_NS, BULK_NICENESS);
+    set_scheduler_attributes(DEFAULT_SLICE_NS, BULK_NICENESS);
 }
 
 /// Runs `work` on a new bulk thread, and waits for it. Does nothing if no thread can be started.
@@ -37,7 +37,7 @@ pub(crate) fn try_on_bulk_thread(work: fn()) {
 
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-fn set_attributes(slice_ns: u64, added_niceness: i32) {
+fn set_scheduler_attributes(slice_ns: u64, added_niceness: i32) {
     use tracing::debug;
 
     /// `struct sched_attr` of the kernel, its first version.
@@ -75,4 +75,4 @@ fn set_attributes(slice_ns: u64, added_niceness: i32) {
 
 /// Does nothing, because only Linux has time slices and priorities for each thread.
 #[cfg(not(target_os = "linux"))]
-fn set_attributes(_: u64, _: i32) {}
+fn set_scheduler_attributes(_: u64, _: i32) {}

@@ -82,14 +82,14 @@ fn extend_checksum(
 
 #[derive(Debug, Default, PartialEq)]
 struct LedgerContents {
-    state_syncs: u64,
+    state_sync_number: u64,
     /// The synced length and checksum of each file, by its path below the ledger's directory.
     files: BTreeMap<String, (u64, u32)>,
 }
 
 impl LedgerContents {
     fn encode(&self) -> String {
-        let mut text = format!("state-syncs {}\n", self.state_syncs);
+        let mut text = format!("state-syncs {}\n", self.state_sync_number);
         for (name, (bytes, crc32c)) in &self.files {
             writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
         }
@@ -99,6 +99,7 @@ impl LedgerContents {
         text
     }
 
+    /// Parses the text that `encode` wrote. Returns `None` if it is malformed or fails its checksum.
     fn decode(bytes: &[u8]) -> Option<LedgerContents> {
         let text = String::from_utf8_lossy(bytes);
         let (body, rest) = text.split_once("crc32c ")?;
@@ -107,7 +108,7 @@ impl LedgerContents {
         }
 
         let mut lines = body.lines();
-        let state_syncs = lines.next()?.strip_prefix("state-syncs ")?.parse().ok()?;
+        let state_sync_number = lines.next()?.strip_prefix("state-syncs ")?.parse().ok()?;
         let file = |line: &str| {
             let mut words = line.split(' ');
             let name = words.next()?;
@@ -115,7 +116,7 @@ impl LedgerContents {
             let crc32c = words.next()?;
             Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
         };
-        Some(LedgerContents { state_syncs, files: lines.map(file).collect::<Option<_>>()? })
+        Some(LedgerContents { state_sync_number, files: lines.map(file).collect::<Option<_>>()? })
     }
 }
 
@@ -204,6 +205,7 @@ impl SyncLedger {
             return Ok(());
         }
 
+        // The file is append-only, so only its new bytes are read to continue the checksum.
         let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})?;
         self.change(|contents| {
             contents.files.insert(self.relative_name(path), (bytes, crc32c));
@@ -219,13 +221,13 @@ impl SyncLedger {
     }
 
     /// Returns the number of the state engine's last sync.
-    pub(crate) fn state_syncs(&self) -> u64 {
-        self.contents.lock().state_syncs
+    pub(crate) fn state_sync_number(&self) -> u64 {
+        self.contents.lock().state_sync_number
     }
 
     /// Records the number of the state engine's last sync.
-    pub(crate) fn set_state_syncs(&self, number: u64) -> io::Result<()> {
-        self.change(|contents| contents.state_syncs = number)
+    pub(crate) fn set_state_sync_number(&self, number: u64) -> io::Result<()> {
+        self.change(|contents| contents.state_sync_number = number)
     }
 
     fn relative_name(&self, path: &Path) -> String {
@@ -257,7 +259,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_noticed() {
         let files = [("log/1.raftlog".to_string(), (4711, 0xdead_beef))].into();
-        let contents = LedgerContents { state_syncs: 7, files };
+        let contents = LedgerContents { state_sync_number: 7, files };
         let text = contents.encode().into_bytes();
         assert_eq!(LedgerContents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
         for bit in 0..text.len() * 8 {

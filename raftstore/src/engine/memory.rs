@@ -133,6 +133,7 @@ impl MemoryEngine {
         let mut synced = simulation.synced.clone();
         CrashSimulation::replay(&mut synced, &simulation.unsynced, surviving);
 
+        // No snapshot survives a restart, so each key starts again with one version, at sequence number 1.
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());
@@ -169,6 +170,7 @@ fn apply_unversioned(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &Writ
 }
 
 impl State {
+    /// Writes a version of `key` at the current sequence number. `None` deletes the key.
     fn set(&mut self, cf: Cf, key: Bytes, value: Option<Bytes>) {
         let sequence = self.sequence;
         let versions = self.maps[cf as usize].entry(key.clone()).or_default();
@@ -178,11 +180,13 @@ impl State {
             Some(last) if last.0 == sequence => last.1 = value,
             _ => versions.push((sequence, value)),
         }
+        // Older versions and deletion markers are dropped later, once no snapshot needs them.
         if has_older_version || is_deletion {
             self.gc_queue.push_back((sequence, cf, key));
         }
     }
 
+    /// Writes a deletion marker for each live key in `start..end`. An empty `end` is above all keys.
     fn delete_range(&mut self, cf: Cf, start: &Bytes, end: &Bytes) {
         if !end.is_empty() && start >= end {
             return;
@@ -205,6 +209,7 @@ impl State {
             let map = &mut self.maps[cf as usize];
             let Some(versions) = map.get_mut(&key) else { continue };
 
+            // Keep the version that the oldest snapshot sees, and all newer ones.
             let visible = versions.iter().rposition(|(sequence, _)| *sequence <= oldest).unwrap_or(0);
             versions.drain(..visible);
             // A tombstone with nothing below it hides nothing.
@@ -226,6 +231,8 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
+        // The index of run locks may name too many, but never too few. So they enter it before the write, and leave
+        // after.
         self.observer.before_write(&batch.ops);
         self.runs.before_write(&batch.ops);
 
@@ -244,6 +251,7 @@ impl Engine for MemoryEngine {
         }
 
         self.collect_garbage(&mut state);
+        // A simulated crash may lose the batch until the next sync.
         if let Some(simulation) = &mut state.crash_simulation {
             simulation.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
         }
@@ -361,6 +369,7 @@ impl PartWriter for SnapshotFileWriter<'_> {
     }
 }
 
+/// Decodes a file of alternating keys and values, each preceded by its length as a big-endian u64.
 fn read_records(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Result<(), EngineError> {
     let torn = || EngineError::Corrupt("a part is torn".into());
     while !bytes.is_empty() {
@@ -442,7 +451,9 @@ impl MemoryCursor<'_> {
         self.upper.clone().map_or(Bound::Unbounded, Bound::Excluded)
     }
 
+    /// Moves to the first key from `from` on that the snapshot sees. Returns whether there is one within the bounds.
     fn forward(&mut self, from: Bound<Bytes>) -> Result<bool, EngineError> {
+        // `BTreeMap::range` would panic on a reversed range.
         let is_range_empty = match (&from, &self.upper) {
             (Bound::Included(start) | Bound::Excluded(start), Some(upper)) => start >= upper,
             _ => false,
@@ -459,7 +470,9 @@ impl MemoryCursor<'_> {
         self.check_current(&state)
     }
 
+    /// Moves to the last key up to `to` that the snapshot sees. Returns whether there is one within the bounds.
     fn backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
+        // `BTreeMap::range` would panic on a reversed range.
         let is_range_empty = match &to {
             Bound::Included(end) => *end < self.lower,
             Bound::Excluded(end) => *end <= self.lower,

@@ -179,6 +179,7 @@ pub(super) fn find_truncated_file(ledger: &SyncLedger, directory: &Path) -> io::
 pub(super) fn record_recovered_files(ledger: &SyncLedger, directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
+        // These are raft-engine's two kinds of log file: appended records, and old ones that a purge has rewritten.
         if path.extension().is_some_and(|extension| extension == "raftlog" || extension == "rewrite") {
             let file = File::open(&path)?;
             file.sync_data()?;

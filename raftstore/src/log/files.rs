@@ -22,9 +22,9 @@ use crate::{
 const TARGET_FILE_BYTES: u64 = 64 << 20;
 /// The total size of the log files, in bytes, above which raft-engine purges the oldest files and rewrites their
 /// remaining live entries.
-const PURGE_AT_BYTES: u64 = 512 << 20;
+const PURGE_THRESHOLD_BYTES: u64 = 512 << 20;
 /// Log batches of at least this many bytes are compressed. For smaller ones, compression costs more time than it saves.
-const COMPRESS_FROM_BYTES: u64 = 16 << 10;
+const COMPRESSION_THRESHOLD_BYTES: u64 = 16 << 10;
 /// raft-engine passes its compression level to LZ4 as the acceleration: higher is faster. The store loop waits for it.
 const LZ4_ACCELERATION: usize = 8;
 
@@ -84,8 +84,8 @@ impl FileLog {
         let config = Config {
             dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{path} is not UTF-8")))?.to_string(),
             target_file_size: ReadableSize(TARGET_FILE_BYTES),
-            purge_threshold: ReadableSize(PURGE_AT_BYTES),
-            batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
+            purge_threshold: ReadableSize(PURGE_THRESHOLD_BYTES),
+            batch_compression_threshold: ReadableSize(COMPRESSION_THRESHOLD_BYTES),
             compression_level: Some(LZ4_ACCELERATION),
             // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced
             // part.
@@ -147,6 +147,7 @@ fn catch_sync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result
     }
 }
 
+/// Adds one region's log changes to a raft-engine batch, in the order in which they must take effect.
 fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatch) -> Result<(), LogError> {
     let encode_position = |position: Position| keys::encode_position(position).to_vec();
     if change.removed {
@@ -167,6 +168,7 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
         && let Some(truncated) = change.truncated
     {
         batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(truncated)).map_err(log_error)?;
+        // `Compact` drops the entries below its index, and the truncated entry itself must go too.
         batch.add_command(region.0, Command::Compact { index: truncated.index.0 + 1 });
     }
     Ok(())
@@ -174,6 +176,7 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
 
 impl LogEngine for FileLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
+        // Every log has a truncation point, the position before its first entry. Without one there is no log.
         let Some(truncated) = self.truncated(region)? else { return Ok(None) };
         let hard_state = self
             .engine
@@ -238,6 +241,7 @@ impl LogEngine for FileLog {
         if !writes.is_empty() {
             return catch_sync_panic(|| self.engine.write(&mut writes, sync));
         }
+        // An empty batch still has to make the earlier writes durable.
         if sync {
             self.sync()?;
         }

@@ -22,6 +22,7 @@ impl Log {
             self.hard_state = hard_state;
         }
 
+        // New entries replace the log's tail from their first index on, and must leave no gap.
         if let Some(first) = change.entries.first() {
             let kept_count = first.index.checked_sub(self.truncated.index.0 + 1);
             match kept_count {
@@ -164,6 +165,7 @@ impl LogEngine for MemoryLog {
         let mut bytes = 0;
         for (i, entry) in log.entries.range(skip..skip + take).enumerate() {
             bytes += u64::from(entry.compute_size());
+            // The first entry is returned whatever its size, so that the caller makes progress.
             if i > 0 && bytes > max_bytes {
                 break;
             }

@@ -67,6 +67,7 @@ pub fn bootstrap(
             continue;
         }
 
+        // A log that is still at its initial position is left from an interrupted bootstrap, and is reused.
         match log.load(region.id)? {
             Some(log_state) if log_state.last != INITIAL => {
                 return Err(BootError::Damaged { region: region.id, why: "it has a log but no state".into() });
@@ -82,7 +83,8 @@ pub fn bootstrap(
 
     // The logs are written first. A log without a state is accepted above, so a crash in between is harmless.
     if !log_batch.is_empty() {
-        log.write(log_batch, true)?;
+        let sync = true;
+        log.write(log_batch, sync)?;
     }
     if !state_batch.ops.is_empty() {
         info!(store = store.0, regions = state_batch.ops.len() / 2, "the first regions are written");
@@ -111,9 +113,10 @@ pub(super) fn load_replicas(
         Ok(())
     })?;
 
+    // A region that no longer lists this store means that its replica here has applied its own removal.
     let (regions, removed_regions): (Vec<_>, Vec<_>) =
         regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
-    destroy_removed(engine, &removed_regions, &mut tombstones)?;
+    destroy_removed_replicas(engine, &removed_regions, &mut tombstones)?;
     check_no_overlap(&regions)?;
     repair_logs(&**log, &*snapshot, &regions, &tombstones)?;
 
@@ -135,6 +138,7 @@ fn check_no_overlap(regions: &[Region]) -> Result<(), BootError> {
     }
 }
 
+/// Calls `visit` with the key and value of each `meta` record in `first..end`. A bad record counts as corruption.
 pub(super) fn for_each_record(
     snapshot: &dyn Snapshot,
     (first, end): (Bytes, Bytes),
@@ -150,7 +154,7 @@ pub(super) fn for_each_record(
 }
 
 /// Destroys the replicas that had applied their own removal but were not yet destroyed when the store crashed.
-fn destroy_removed(
+fn destroy_removed_replicas(
     engine: &dyn Engine,
     removed_regions: &[Region],
     tombstones: &mut BTreeMap<RegionId, Tombstone>,
@@ -183,6 +187,7 @@ fn repair_logs(
     tombstones: &BTreeMap<RegionId, Tombstone>,
 ) -> Result<(), BootError> {
     let mut batch = LogBatch::default();
+    // A replica may have voted before it had any data. Its new log must keep that vote.
     let votes = log.hard_states_without_log()?;
     for region in regions {
         let lacks_log = log.load(region.id)?.is_none();
@@ -200,7 +205,8 @@ fn repair_logs(
     }
 
     if !batch.is_empty() {
-        log.write(batch, true)?;
+        let sync = true;
+        log.write(batch, sync)?;
     }
     Ok(())
 }
@@ -210,6 +216,7 @@ pub(super) fn apply_state(snapshot: &dyn Snapshot, region: RegionId) -> Result<O
     value.map(|v| keys::decode_apply(&v)).transpose().map_err(|e| EngineError::Corrupt(e.to_string()))
 }
 
+/// Rebuilds one replica from its apply state, Raft log and merge state. `cache_bytes` limits its entry cache.
 fn load_replica(
     config: &Arc<StoreConfig>,
     snapshot: &dyn Snapshot,

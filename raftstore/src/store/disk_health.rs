@@ -31,7 +31,7 @@ const FLUSH_RESERVE_DIVISOR: u64 = 4;
 /// threshold. This hysteresis keeps leaders from moving back and forth.
 const HYSTERESIS_DIVISOR: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
-const BACKOFF_MS: u64 = 20;
+const LEADER_TRANSFER_BACKOFF_MS: u64 = 20;
 /// The maximum number of leader transfers that a store with a full or hanging disk starts per tick. It may lead
 /// thousands of regions, and each transfer causes an election on another store.
 const MAX_LEADER_TRANSFERS_PER_TICK: usize = 100;
@@ -97,7 +97,8 @@ impl StoreCore {
                 format!("{region}: no room on the disk of {}; free some and writes go on", full_stores.join(", "));
             return Some(RegionError::disk_full(message));
         }
-        (self.disk_space == DiskRoom::None).then(|| RegionError::server_busy("the leader's disk", BACKOFF_MS))
+        (self.disk_space == DiskRoom::None)
+            .then(|| RegionError::server_busy("the leader's disk", LEADER_TRANSFER_BACKOFF_MS))
     }
 
     fn disk_space_of(&self, store: StoreId) -> DiskRoom {
@@ -138,6 +139,7 @@ impl StoreCore {
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
         let mut candidates =
             Vec::from_iter(voters.filter(|store| *store != own_store && self.liveness.is_store_alive(*store)));
+        // Healthy stores come first. Among equals, the order starts after this store's id and wraps around.
         candidates.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
 
         let Some(replica) = self.touch_replica(region) else { return };

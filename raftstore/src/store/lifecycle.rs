@@ -95,6 +95,7 @@ impl AbsentReplicas {
 impl StoreCore {
     /// Dispatches an incoming message. Its region may have no replica on this store.
     pub(super) fn on_raft_message(&mut self, now: Instant, mut envelope: wire::RaftMessage, out: &mut Outbox) {
+        // Store heartbeats, resolved timestamps and merge messages share the envelope, but are not for Raft.
         if let Some(beat) = envelope.beat {
             return self.on_store_heartbeat(now, beat);
         }
@@ -134,6 +135,8 @@ impl StoreCore {
             return out.pending_removals.push(Removal { region, epoch, reason, merged_into: None });
         }
 
+        // `gone` is a removal notice. Any other message goes to Raft, unless its sender is a removed peer that only
+        // needs such a notice.
         if let Some(removed_from) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
             // peer since.
@@ -147,6 +150,7 @@ impl StoreCore {
         }
     }
 
+    /// Handles a message for a region that has no replica here, and creates an empty replica if that is safe.
     fn on_message_without_replica(
         &mut self,
         now: Instant,
@@ -157,6 +161,7 @@ impl StoreCore {
     ) {
         let Some(to) = to.filter(|to| to.store == self.config.store) else { return };
         let Some(from) = envelope.from.and_then(|peer| Peer::try_from(peer).ok()) else { return };
+        // If the region was merged away, the sender may have missed that, and is told.
         self.notify_merged_peer(region, from, &envelope, out);
 
         // A delayed message must not recreate a destroyed replica. It is dropped if the region was merged away, if it
@@ -209,7 +214,9 @@ impl StoreCore {
             .map(|region| region.id)
     }
 
+    /// Creates the local peer `to` without data, log or membership. It gets them from its first Raft snapshot.
     fn create_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
+        // A vote from before a restart is kept, so that the peer cannot vote twice in one term.
         let state =
             LogState { hard_state: self.absent.votes.remove(&region).unwrap_or_default(), ..LogState::default() };
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
@@ -244,6 +251,8 @@ impl StoreCore {
         }
     }
 
+    /// Starts the replica of a region that a split has just created. `leads_parent` says whether this store leads the
+    /// region that was split.
     fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, leads_parent: bool, out: &mut Outbox) {
         let id = region.id;
         // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
@@ -268,6 +277,7 @@ impl StoreCore {
             replica.inherit_vote(vote);
         }
 
+        // Other stores may have applied the split sooner, and already asked for this replica's vote.
         for envelope in self.absent.take_pending_votes(id) {
             replica.receive(now, &envelope, out);
         }
@@ -295,6 +305,8 @@ impl StoreCore {
             let peer = replica.peer();
             info!(store = self.config.store.0, region = region.0, peer = peer.id.0, reason, "a replica is destroyed");
 
+            // The replica may have taken over the deletion of merged neighbours, for a snapshot that it now never
+            // installs.
             for ReplicaToDestroy { region, tombstone } in replica.take_replicas_to_destroy() {
                 out.apply_tasks.push(ApplyTask { region, work: ApplyWork::Destroy(tombstone) });
             }
@@ -308,7 +320,8 @@ impl StoreCore {
             self.absent.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
             out.apply_tasks.push(ApplyTask { region: replica.region().clone(), work });
-            out.removed_regions.push((region, None));
+            let merge_target = None;
+            out.removed_regions.push((region, merge_target));
         }
     }
 

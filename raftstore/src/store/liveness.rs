@@ -62,7 +62,7 @@ impl StoreLiveness {
     }
 
     /// Returns whether an idle log should be synced just to check that the disk still responds.
-    pub(super) fn probe_is_due(&self, now: Instant, election_timeout: Duration) -> bool {
+    pub(super) fn is_disk_probe_due(&self, now: Instant, election_timeout: Duration) -> bool {
         now.since(self.last_sync_at) >= election_timeout / 2
     }
 
@@ -167,6 +167,7 @@ impl StoreCore {
             return;
         }
 
+        // Finding the stores that share a region with this one visits all replicas, so the set is cached.
         if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.heartbeat_targets.is_empty()
         {
             let own_store = self.config.store;
@@ -204,7 +205,9 @@ impl StoreCore {
         }
     }
 
+    /// Wakes the hibernating replicas that depend on `store`, which has fallen silent, restarted or newly appeared.
     fn on_store_lost(&mut self, now: Instant, store: StoreId) {
+        // A planted bug is a deliberate fault, with which tests prove that they would notice it.
         if self.config.has_planted_bug(Planted::SleepThroughRestart) {
             return;
         }

@@ -7,7 +7,7 @@ use proto::{LogIndex, RegionId};
 use crate::clock::Instant;
 
 /// The state engine is synced early once this many log entries have been applied since its last sync.
-const SYNC_AFTER_ENTRIES: u64 = 32 << 10;
+const MAX_UNSYNCED_APPLIED_ENTRIES: u64 = 32 << 10;
 
 /// The schedule of state engine syncs.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl MaintenanceState {
         applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>,
     ) -> bool {
         let is_overdue = self.unsynced_entries > 0 && now.since(self.last_sync_at) >= self.interval;
-        let is_due = self.unsynced_entries >= SYNC_AFTER_ENTRIES || is_overdue;
+        let is_due = self.unsynced_entries >= MAX_UNSYNCED_APPLIED_ENTRIES || is_overdue;
         if self.running_sync.is_some() || !is_due {
             return false;
         }

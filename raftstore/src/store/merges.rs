@@ -82,6 +82,7 @@ impl StoreCore {
         if self.stop_merge_source(source, target, out).is_none() {
             return;
         }
+        // A planted bug is a deliberate fault, with which tests prove that they would notice it.
         if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
@@ -104,6 +105,7 @@ impl StoreCore {
         replica.on_merged_into(target, out);
         replica.fail_pending_requests(out);
 
+        // The tombstone names the target and its epoch version, so that peers that missed the merge can be told.
         let merged = replica.merged_into().unwrap_or((target.id, target.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
         self.writes.drop_messages_of(source);
@@ -143,7 +145,10 @@ impl StoreCore {
         }
     }
 
+    /// Handles a source region's request that `target` commit their merge. Answers with the outcome if it is decided.
+    /// Otherwise, if the local peer `to` leads the target, passes the request on to it.
     fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
+        // A tombstone of the source that names this target proves that the merge has committed.
         let source = RegionId(request.source_id);
         let source_merged_into = self.absent.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
         let absorbed = source_merged_into.filter(|(into, _)| *into == target);
@@ -189,6 +194,8 @@ impl StoreCore {
         self.absent.tombstones.get(&target).is_some_and(is_proof)
     }
 
+    /// Tells the source's local peer `to` whether its merge was rejected or has committed (`absorbed`). After a commit
+    /// the replica is removed, unless the local target still needs its data.
     fn on_merge_verdict(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
         let epoch = verdict.source_epoch.map(Epoch::from).unwrap_or_default();
         let Some(replica) = self.touch_replica(source).filter(|replica| replica.peer().id == to.id) else { return };

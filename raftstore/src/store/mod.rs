@@ -102,6 +102,7 @@ impl StoreCore {
         let (replicas, tombstones) = boot::load_replicas(&config, &*engine, &log)?;
         let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
 
+        // The handle, through which other threads use the store, starts with each replica's current state.
         let observations = replicas.iter().map(|replica| replica.observation(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, observations);
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
@@ -179,6 +180,7 @@ impl StoreCore {
         Effects { slow_score, ..self.build_effects(now, out) }
     }
 
+    /// Advances the Raft timers of all replicas that are not hibernating, and expires buffered vote requests.
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
         // Only the replicas in `awake_regions` tick. Add those that have just left hibernation, which are always in
@@ -197,7 +199,9 @@ impl StoreCore {
         self.absent.tick();
     }
 
+    /// Moves a replica's pending messages, log writes and committed entries to `out`, with its state for readers.
     fn collect_output(&mut self, now: Instant, region: RegionId, out: &mut Outbox) {
+        // If the region is being merged into a neighbour, its leader first takes the merge's next step.
         let target = self.merge_target(region);
         let Some(replica) = self.replicas.get_mut(&region) else { return };
         replica.drive_merge(now, target.as_deref(), out);
@@ -212,6 +216,7 @@ impl StoreCore {
         }
     }
 
+    /// Passes one event to the replica or the part of the store that it concerns.
     fn handle_event(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         match event {
             Event::Received(envelopes) => {
@@ -257,6 +262,7 @@ impl StoreCore {
                 }
             }
             Event::MaintenanceDone => {
+                // The state engine is synced, so a restart no longer needs the entries that it had applied.
                 self.purge_merged_logs(out);
                 for (region, applied) in self.maintenance.finish_sync() {
                     if let Some(replica) = self.touch_replica(region) {
@@ -285,6 +291,7 @@ impl StoreCore {
         }
     }
 
+    /// Handles the result of an apply task: entries were applied, or a replica's data was deleted.
     fn on_applied(&mut self, now: Instant, applied: ApplyResult, out: &mut Outbox) {
         match applied {
             ApplyResult::Entries { region, position, outcomes } => {
@@ -298,6 +305,7 @@ impl StoreCore {
         }
     }
 
+    /// Passes a split, merge, membership change or leader transfer to its replica, or replies with a refusal.
     fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let ticket = request.ticket;
         let region = request.target.region;
@@ -305,6 +313,7 @@ impl StoreCore {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
 
+        // A replica cannot see other regions, so for a merge it is given the target's metadata on this store.
         let neighbour = match &request.change {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
             _ => None,
@@ -337,6 +346,7 @@ impl StoreCore {
         Some(replica)
     }
 
+    /// Has the leaders of `regions` send their commit index to the followers on `store`, without batching delay.
     fn send_commit_index(&mut self, store: StoreId, regions: &[RegionId]) {
         self.deferred_appends.end_pause(store);
         for region in regions {
@@ -354,6 +364,7 @@ impl StoreCore {
         }
     }
 
+    /// Completes the log writes up to `sequence`, and releases the acknowledgements and votes that waited for them.
     fn on_log_written(&mut self, now: Instant, sequence: u64, out: &mut Outbox) {
         while let Some(write) = self.writes.complete_oldest(now, sequence) {
             if write.synced {
@@ -368,6 +379,7 @@ impl StoreCore {
         }
     }
 
+    /// Turns what the replicas have put into `out` into the I/O that the driver must perform.
     fn build_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_batch();
         let Outbox { observations, removed_regions, resolved, replies, apply_tasks, .. } = out;
@@ -386,6 +398,8 @@ impl StoreCore {
             ..Effects::default()
         };
 
+        // Followers that recently completed a quorum get their appends at once. Appends to the other, spare followers
+        // are delayed and sent in batches.
         for store in out.quorum_stores {
             self.deferred_appends.rank_first(store);
         }
@@ -401,7 +415,7 @@ impl StoreCore {
         // The store sends heartbeats only while its log syncs, so an idle log gets an empty sync from time to time.
         let probes_disk = self.config.hibernates
             && self.writes.is_idle()
-            && self.liveness.probe_is_due(now, self.config.election_timeout());
+            && self.liveness.is_disk_probe_due(now, self.config.election_timeout());
         if !batch.is_empty() || probes_disk {
             let sync = out.sync || probes_disk;
             let sequence = self.writes.begin(now, out.held_messages, sync);
@@ -412,6 +426,7 @@ impl StoreCore {
             self.writes.hold(out.held_messages);
         }
 
+        // Installing a snapshot writes the region's log too, so it waits for the log writes issued so far.
         let last_write = self.writes.last();
         let oldest_write = self.writes.oldest_sequence();
         effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last_write, oldest_write);

@@ -77,6 +77,7 @@ pub fn list_replicas(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Sur
     regions.into_iter().map(|region| read_replica(&*snapshot, log, region)).collect()
 }
 
+/// Reads how far a replica's log and applied state reach, from which a recovery chooses the best survivor.
 fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
     let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |state| state.applied);
@@ -105,6 +106,7 @@ fn replay_conf_changes(
         log.entries(region.id, LogIndex(indexes.start), LogIndex(indexes.end), MAX_APPLY_BATCH_BYTES, &mut entries)?;
         indexes.start += entries.len() as u64;
         for entry in entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
+            // A membership change carries the complete new list of peers in the entry's context.
             let membership = wire::Membership::decode(entry.context.clone()).ok().and_then(|change| {
                 let peers = change.peers.into_iter().map(Peer::try_from).collect::<Result<_, _>>().ok()?;
                 Some(Region { peers, epoch: change.epoch?.into(), ..region.clone() })
@@ -158,10 +160,12 @@ pub fn go_on_alone(
     // The log is applied first, because the new epoch would make apply refuse its entries.
     let last = apply_all(engine, log, store, &old_region)?;
     let mut new_region = read_region(&**engine, region)?;
+    // A `conf_ver` above any that the lost stores knew makes their view of the membership stale.
     new_region.epoch.conf_ver = new_region.epoch.conf_ver.max(floor.conf_ver) + 1;
     new_region.peers = vec![Peer { role: PeerRole::Voter, ..peer }];
     raise_term(log, region, floor.term, last)?;
 
+    // The caller's writes, the new range and the new membership become durable in one atomic batch.
     let mut ops = also(&*engine.snapshot())?;
     if let Some((range, version)) = floor.keeps {
         ops.extend(shrink_range(&mut new_region, &range, version)?);
@@ -196,6 +200,7 @@ fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<V
         if old.start < range.start {
             clear_range(&old.start, &range.start);
         }
+        // An empty end key is above all keys.
         if !range.end.is_empty() && range.end != old.end {
             clear_range(&range.end, &old.end);
         }
@@ -226,7 +231,8 @@ fn apply_all(
     let Some(log_state) = log.load(id)? else { return Ok(apply.applied.index) };
     check_log(&log_state, &apply).map_err(|reason| damage_error(id, reason))?;
 
-    let applier = Applier::new(engine.clone(), &StoreConfig::new(store, 0));
+    let seed = 0;
+    let applier = Applier::new(engine.clone(), &StoreConfig::new(store, seed));
     let mut next = apply.applied.index.0 + 1;
     while next <= log_state.last.index.0 {
         let mut entries = Vec::new();
@@ -244,6 +250,7 @@ fn apply_all(
 fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex) -> Result<(), BootError> {
     let raised = |mut state: HardState| {
         state.term = state.term.max(floor.0) + 1;
+        // Peer id 0 means that no vote was cast in the new term.
         state.vote = 0;
         state.commit = last.0;
         Some(state)
@@ -257,7 +264,8 @@ fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex
             RegionLog { hard_state: raised(initial.hard_state.clone().unwrap_or_default()), ..initial }
         }
     };
-    Ok(log.write(LogBatch { regions: vec![(region, change)] }, true)?)
+    let sync = true;
+    Ok(log.write(LogBatch { regions: vec![(region, change)] }, sync)?)
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ impl StoreCore {
         let mut by_store = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
         for (id, epoch) in regions {
             let Some(replica) = self.replicas.get(id) else { continue };
+            // There is no index unless this store holds the region's leader lease.
             let Some(index) = replica.resolved_ts_index(now, *epoch) else { continue };
             out.resolved.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
 

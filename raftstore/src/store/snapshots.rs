@@ -56,9 +56,12 @@ impl StoreSnapshots {
         last_write: u64,
         oldest_write: Option<u64>,
     ) -> Vec<SnapshotTask> {
+        // The batch has updated the limit on outgoing snapshots and their numbering. The next batch continues from
+        // there.
         self.free_slots = Some(batch.free_slots);
         self.last_number = batch.last_number;
 
+        // `Take` installs a received snapshot. All other tasks may start at once.
         let (installs, mut ready_tasks): (Vec<_>, Vec<_>) =
             batch.tasks.into_iter().partition(|task| matches!(task, SnapshotTask::Take(_)));
         self.pending_installs.extend(installs.into_iter().map(|task| (last_write, task)));

@@ -130,6 +130,7 @@ impl Builder {
         let top = levels.first().expect("there is the lowest");
         let root = if let [only] = &*top.nodes { only.hash } else { hash_children(&top.nodes) };
 
+        // Drop the lowest levels of a large tree to bound its size. Differences are then located less exactly.
         let kept_levels = levels.iter().take_while(|level| level.nodes.len() <= NODES_KEPT).count();
         levels.truncate(kept_levels.max(1));
         MerkleTree { range: self.range, records: self.records, root, levels }
@@ -152,6 +153,8 @@ fn parent_level(level: &Level) -> Option<Level> {
         return None;
     }
 
+    // A parent begins at each child whose start key hashes to at least `bits` zero bits. The boundaries thus depend
+    // only on the keys, and are the same on all replicas.
     let mut nodes: Vec<Node> = Vec::new();
     let mut rest = &level.nodes[..];
     while let Some((first, others)) = rest.split_first() {

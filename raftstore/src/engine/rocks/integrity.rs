@@ -33,7 +33,7 @@ use crate::{
 pub(super) struct StateLedger {
     ledger: Arc<SyncLedger>,
     /// The number of the last sync. The lock also lets only one thread at a time record files.
-    last_sync: Mutex<u64>,
+    last_sync_number: Mutex<u64>,
 }
 
 /// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
@@ -66,6 +66,7 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
         }
     }
 
+    // Only the manifest in use matters. It must be the newest one that was synced, or a later one.
     let newest = manifests.into_iter().max_by_key(|file| manifest_number(&file.path));
     let Some(expected) = newest else { return Ok(()) };
     let defect = match current_manifest(directory).map_err(|e| file_error(directory, &e))? {
@@ -83,30 +84,31 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
 impl StateLedger {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
     pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<StateLedger, EngineError> {
+        // Each sync writes its number into the database and then into the ledger, so the database cannot be behind.
         let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
-        if syncs < ledger.state_syncs() {
+        if syncs < ledger.state_sync_number() {
             return Err(EngineError::Corrupt(format!(
                 "the write-ahead log in {} ends after sync {syncs} of {}",
                 db.path().display(),
-                ledger.state_syncs()
+                ledger.state_sync_number()
             )));
         }
 
-        let state_ledger = StateLedger { ledger, last_sync: Mutex::new(syncs) };
+        let state_ledger = StateLedger { ledger, last_sync_number: Mutex::new(syncs) };
         state_ledger.record_files(db)?;
         Ok(state_ledger)
     }
 
     /// Syncs the write-ahead log, and enters that in the ledger.
     pub(super) fn sync(&self, db: &DB) -> Result<(), EngineError> {
-        let mut syncs = self.last_sync.lock();
+        let mut syncs = self.last_sync_number.lock();
         *syncs += 1;
         db.put_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(engine_error)?;
         db.flush_wal(true).map_err(engine_error)?;
 
         // The ledger follows the sync, so that it never claims more than is on disk.
-        self.ledger.set_state_syncs(*syncs).map_err(|e| file_error(db.path(), &e))?;
+        self.ledger.set_state_sync_number(*syncs).map_err(|e| file_error(db.path(), &e))?;
         // `record_files` takes the lock again.
         drop(syncs);
         self.record_files(db)
@@ -114,7 +116,7 @@ impl StateLedger {
 
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
     pub(super) fn record_files(&self, db: &DB) -> Result<(), EngineError> {
-        let _only_recorder = self.last_sync.lock();
+        let _only_recorder = self.last_sync_number.lock();
         match self.record_live_files(db.path()) {
             // RocksDB has just replaced the manifest. The next call records the new one.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -127,6 +129,7 @@ impl StateLedger {
         }
     }
 
+    /// Syncs the current manifest and write-ahead log files, and records their lengths and checksums in the ledger.
     fn record_live_files(&self, directory: &Path) -> io::Result<()> {
         let Some(manifest) = current_manifest(directory)? else { return Ok(()) };
         self.record_file(&manifest)?;
@@ -145,6 +148,7 @@ impl StateLedger {
             }
         }
 
+        // Forget the files that RocksDB no longer uses, so that their absence is not taken for damage.
         for file in self.ledger.files_in(directory) {
             if !live_files.contains(&file.path) {
                 self.ledger.remove_entry(&file.path)?;
@@ -153,6 +157,7 @@ impl StateLedger {
         Ok(())
     }
 
+    /// Syncs a file that has grown, and records its new length and checksum in the ledger.
     fn record_file(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
         let bytes = file.metadata()?.len();

@@ -71,11 +71,11 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const DATA_FILE_BYTES: u64 = 8 << 20;
 
 /// The size of the sliding window, in records, in which a file's deletions are counted.
-const DELETIONS_WINDOW: usize = 16 << 10;
-/// An SST file is marked for compaction if any `DELETIONS_WINDOW` consecutive records contain this many deletions.
-const DELETIONS_IN_WINDOW: usize = 8 << 10;
+const COMPACTION_WINDOW_RECORDS: usize = 16 << 10;
+/// An SST file is compacted if any `COMPACTION_WINDOW_RECORDS` consecutive records contain this many deletions.
+const COMPACTION_TRIGGER_DELETIONS: usize = 8 << 10;
 /// An SST file is marked for compaction if at least this fraction of all its records are deletions.
-const DELETIONS_RATIO: f64 = 0.5;
+const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 
 /// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `level0_slowdown_writes_trigger`.
@@ -157,7 +157,9 @@ impl RocksEngine {
         }
 
         start_background_threads();
-        let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
+        // With an estimate of 0, the cache sizes its table by itself.
+        let estimated_entry_bytes = 0;
+        let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, estimated_entry_bytes);
         let families = CF_NAMES.map(|(cf, name)| {
             let mut family = family_options(cf, options.memtable_bytes, &cache);
             family.set_disable_auto_compactions(damage.is_set());
@@ -165,8 +167,10 @@ impl RocksEngine {
         });
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
+        // The ledger, a separate file that records each sync, shows whether recovery has lost synced writes.
         let ledger = ledger.map(|ledger| StateLedger::open(&db, ledger)).transpose()?.map(Arc::new);
 
+        // Temporary files of an earlier process are of no use.
         let scratch = directory.join(SCRATCH_DIRECTORY);
         if scratch.exists() {
             fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
@@ -185,6 +189,7 @@ impl RocksEngine {
             damage,
             _directory_lock: Arc::new(directory_lock),
         };
+        // Rebuild the in-memory index of run locks. If a damaged block hides some, lock reads in their range must fail.
         let unreadable_lock_range = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
         Ok(RocksEngine { unreadable_lock_range, ..engine })
     }
@@ -238,6 +243,7 @@ impl RocksEngine {
             _ => false,
         };
         let family = self.cf_handle(cf)?;
+        // A small range is deleted key by key, because RocksDB keeps each range tombstone in memory.
         if let Some(keys) = keys_if_small_range(&self.db, family, &range)
             && !earlier_ops.iter().any(is_put_in_range)
         {
@@ -359,7 +365,11 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     let mut family = file_options(table, Some(cf));
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
-    family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_RATIO);
+    family.add_compact_on_deletion_collector_factory(
+        COMPACTION_WINDOW_RECORDS,
+        COMPACTION_TRIGGER_DELETIONS,
+        COMPACTION_TRIGGER_DELETION_RATIO,
+    );
 
     match cf {
         Cf::Data => {
@@ -441,6 +451,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
     let mut options = ReadOptions::default();
     options.set_total_order_seek(true);
     options.set_iterate_upper_bound(range.end);
+    // Give up early in a range that is full of tombstones: the iterator then ends with an error status.
     options.set_max_skippable_internal_keys(MAX_SMALL_RANGE_KEYS as u64);
     options.fill_cache(false);
 
@@ -514,6 +525,7 @@ impl Engine for RocksEngine {
             super::Statistic { name, help, values }
         };
 
+        // RocksDB does not know about run locks, so their count comes from this engine's own index.
         let values = vec![("lock", self.runs.with_index(|index| index.len() as u64))];
         let runs = super::Statistic {
             name: "run_locks",
@@ -529,6 +541,7 @@ impl Engine for RocksEngine {
             ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_BYTES),
         ];
 
+        // Each measure is scaled to 0..=100 between its two thresholds. The worst of any column family counts.
         let mut debt = 0;
         for (cf, _) in CF_NAMES {
             for (property, (low, high)) in measures {
@@ -566,6 +579,7 @@ impl Engine for RocksEngine {
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
         self.files.create(folder)?;
         let directory = self.files.path(folder);
+        // No column family is given, so that the files have filters for any of them.
         let options = file_options(table_options(), None);
         parts::export(&*self.files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
@@ -594,6 +608,7 @@ impl Engine for RocksEngine {
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
+        // RocksDB writes an SST file only to a path, so it is built in a temporary file and read back.
         let path = self.scratch_file();
         let options = file_options(table_options(), Some(Cf::Data));
         let mut writer = SstFileWriter::create(&options);
@@ -681,12 +696,14 @@ impl Snapshot for RocksSnapshot {
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
+        // Locks in a range with damaged run locks are unknown. The cursor then fails when it is moved.
         let overlaps = |range: &KeyRange| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some();
         if let Err(error) = self.check_readable(cf, overlaps) {
             return Box::new(RocksCursor { iterator: Err(error), damage: &self.damage });
         }
 
         let mut options = ReadOptions::default();
+        // The scan may cross key prefixes, so it must not use the prefix Bloom filters.
         options.set_total_order_seek(true);
         options.set_iterate_lower_bound(lower);
         self.cursor_with_options(options, cf, upper)

@@ -25,7 +25,8 @@ struct ColumnFamilyState {
 
 impl ColumnFamilyState {
     /// Records the family's current numbers, and returns whether its memtable should be flushed.
-    fn check(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
+    fn update_and_check_flush_due(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
+        // Changing files mean that flushes or compactions are under way, which may free the space anyway.
         let are_files_at_rest = file_bytes == self.file_bytes;
         let new_tombstones = tombstones.saturating_sub(self.tombstones);
         self.file_bytes = file_bytes;
@@ -34,12 +35,14 @@ impl ColumnFamilyState {
             return false;
         }
 
+        // One range tombstone may cover any amount of data, so it is always worth a flush.
         if self.has_range_tombstone {
             self.has_range_tombstone = false;
             return true;
         }
 
-        // Every commit of a lock leaves a tombstone, so the waves of that family never end.
+        // Wait until a wave of deletions has ended, or each flush would have the same files rewritten.
+        // The `lock` family does not wait, because every commit leaves a tombstone there.
         let has_wave_ended = cf == Cf::Lock || new_tombstones < tombstones_min;
         has_wave_ended && tombstones >= tombstones_min
     }
@@ -60,7 +63,8 @@ impl SpaceReclaimer {
         for (cf, tombstones_min) in MIN_TOMBSTONES_TO_FLUSH {
             let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
-            let is_due = self.0[cf as usize].lock().check(cf, file_bytes, tombstones, tombstones_min);
+            let is_due =
+                self.0[cf as usize].lock().update_and_check_flush_due(cf, file_bytes, tombstones, tombstones_min);
             if is_due && file_bytes >= MIN_FILE_BYTES_TO_RECLAIM {
                 let mut options = FlushOptions::default();
                 options.set_wait(false);

@@ -47,6 +47,7 @@ impl<'a> RunLookup<'a> {
         }
         key.clone_into(&mut self.last_key);
 
+        // A layer is a set of runs that do not overlap, so at most one run of each layer can hold the key.
         for (layer_index, LayerPosition { gap_end, bounds, run }) in self.positions.iter_mut().enumerate() {
             if *key < **gap_end {
                 continue;
@@ -59,7 +60,7 @@ impl<'a> RunLookup<'a> {
             match *bounds {
                 None => *gap_end = vec![u8::MAX],
                 Some(bounds) if *key < **bounds.first => bounds.first[..].clone_into(gap_end),
-                Some(bounds) => match read_cached(self.snapshot, bounds, run)?.map(|run| (run, run.search(key))) {
+                Some(bounds) => match read_run_cached(self.snapshot, bounds, run)?.map(|run| (run, run.search(key))) {
                     Some((run, Ok(entry))) => return Ok(Some((run, entry))),
                     Some((run, Err(entry))) if entry < run.entry_count() => run.key_into(entry, gap_end),
                     _ => bounds.key[..].clone_into(gap_end),
@@ -70,7 +71,8 @@ impl<'a> RunLookup<'a> {
     }
 }
 
-fn read_cached<'r>(
+/// Returns the run at `bounds`, and reads it from the snapshot only if `cache` holds another one.
+fn read_run_cached<'r>(
     snapshot: &dyn Snapshot,
     bounds: RunBounds<'_>,
     cache: &'r mut Option<Run>,
@@ -88,6 +90,7 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
         return records;
     }
 
+    // Each layer, a set of runs that do not overlap, gets its own cursor. They are merged with the single records.
     let layer_cursor = |layer| LayerCursor { snapshot, layer, run: None, entry: None, key: Vec::new() };
     Box::new(MergingCursor {
         records,
@@ -120,7 +123,7 @@ impl LayerCursor<'_> {
     ) -> Result<(), EngineError> {
         self.entry = None;
         for bounds in runs {
-            if let Some(run) = read_cached(self.snapshot, bounds, &mut self.run)?
+            if let Some(run) = read_run_cached(self.snapshot, bounds, &mut self.run)?
                 && let Some(entry) = choose(run).filter(|entry| *entry < run.entry_count())
             {
                 self.entry = Some(entry);
@@ -143,6 +146,7 @@ impl LayerCursor<'_> {
         self.enter_first_matching_run(self.layer.runs_up_to(key), |run| end(run).checked_sub(1))
     }
 
+    /// Moves to the next or previous entry, which may lie in the neighbouring run.
     fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {
         let (Some(run), Some(entry)) = (&self.run, self.entry) else { return Ok(()) };
         let next = if is_forward { entry.checked_add(1) } else { entry.checked_sub(1) };
@@ -222,6 +226,7 @@ impl MergingCursor<'_> {
         Ok(())
     }
 
+    /// Moves to the next or previous record. Returns whether there is one.
     fn step(&mut self, is_forward: bool) -> Result<bool, EngineError> {
         // To turn around, all sources must first move to the other side of the current key.
         if self.source.is_some() && self.is_forward != is_forward {
@@ -272,11 +277,13 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn next(&mut self) -> Result<bool, EngineError> {
-        self.step(true)
+        let is_forward = true;
+        self.step(is_forward)
     }
 
     fn prev(&mut self) -> Result<bool, EngineError> {
-        self.step(false)
+        let is_forward = false;
+        self.step(is_forward)
     }
 
     fn key(&self) -> &[u8] {

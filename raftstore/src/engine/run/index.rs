@@ -88,6 +88,7 @@ impl RunIndex {
         self.layers().iter().find_map(|layer| layer.0.get(run_key))
     }
 
+    /// Records that the run stored under `run_key` begins at the key `first`, replacing its earlier bounds.
     fn insert(&mut self, run_key: &Bytes, first: Bytes) {
         if self.first_key_of(run_key) == Some(&first) {
             return;
@@ -139,6 +140,7 @@ impl RunTracker {
         }
     }
 
+    /// Updates the index after `ops` were written: deleted runs leave it, and written ones get their exact bounds.
     pub(crate) fn after_write(&self, ops: &[WriteOp]) {
         if self.0.read().is_empty() {
             return;
@@ -166,7 +168,8 @@ impl RunTracker {
 
     /// Adds the runs of `range`, which have reached the engine without a write: before a start, or in ingested files.
     pub(crate) fn load(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<(), EngineError> {
-        self.scan(snapshot, range, true, &mut Vec::new())
+        let is_forward = true;
+        self.scan(snapshot, range, is_forward, &mut Vec::new())
     }
 
     /// Adds all runs that can be read. If a block is damaged, returns the keys that unknown runs may span.
@@ -186,6 +189,7 @@ impl RunTracker {
         Ok(Some(KeyRange::new(below, above)))
     }
 
+    /// Adds the runs stored in `range` to the index. `last_key` gets the last key that was read, even after an error.
     fn scan(
         &self,
         snapshot: &dyn Snapshot,
@@ -196,6 +200,7 @@ impl RunTracker {
         let mut cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut is_valid = if is_forward { cursor.seek_to_first()? } else { cursor.seek_to_last()? };
         while is_valid {
+            // Only a run has a user key. The other records are single locks.
             if user_key(cursor.key(), cursor.value()).is_some() {
                 let key = Bytes::copy_from_slice(cursor.key());
                 let record = Bytes::copy_from_slice(cursor.value());

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A run lies among the keys that it holds, so Raft snapshots, checksums and sizes cover it like any other record. It
-//! never crosses a region's border: a split cuts it.  To change one entry, the run is dissolved into single records.
+//! never crosses a region boundary: a split cuts it.  To change one entry, the run is dissolved into single records.
 //!
 //! A seek cannot find the runs that begin below a key, so each engine keeps their bounds in memory ([`RunIndex`]).
 //! Readers of the family use [`RunLookup`] and [`lock_cursor`], which show a run's entries as single records.
@@ -33,9 +33,9 @@ const HEADER_LEN: usize = 1 + 3 * 2;
 /// The bytes of an entry's two offsets.
 const OFFSETS_LEN: usize = 4;
 /// Maximum bytes of a run's record.
-const MAX_BYTES: usize = u16::MAX as usize;
+const MAX_RUN_BYTES: usize = u16::MAX as usize;
 /// Maximum number of entries, which bounds the engine batch that unpacks a run.
-const MAX_ENTRIES: usize = 1024;
+const MAX_RUN_ENTRIES: usize = 1024;
 
 /// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
 pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {
@@ -160,9 +160,9 @@ impl Run {
         encode(&self.key[self.key.len() - ID_LEN..], self.key_prefix(), self.value_prefix(), &entries)
     }
 
-    /// Returns the pieces of the run between the sorted keys `borders`, each under its own last key.
-    pub fn cut(&self, borders: &[Bytes]) -> Vec<Run> {
-        let ends = borders.iter().map(|border| self.search(border).unwrap_or_else(|position| position));
+    /// Returns the pieces of the run between the sorted keys `split_keys`, each under its own last key.
+    pub fn cut(&self, split_keys: &[Bytes]) -> Vec<Run> {
+        let ends = split_keys.iter().map(|split_key| self.search(split_key).unwrap_or_else(|position| position));
         let mut pieces = Vec::new();
         let mut start = 0;
         for end in ends.chain([self.entry_count()]) {
@@ -235,6 +235,7 @@ fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 
     record.extend_from_slice(key_prefix);
     record.extend_from_slice(value_prefix);
 
+    // A table of end offsets precedes the suffixes, so that a binary search can reach any entry.
     let mut end = 0;
     for suffix in suffixes {
         end += suffix.len();
@@ -250,16 +251,17 @@ fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 
 /// `header`; the keys ascend strictly. Returns `None` if not even the first fits.
 pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
     let [mut key_prefix, mut value_prefix] = *entries.first()?;
+    // Take entries while they fit. Each may shorten the prefixes that all keys and all values share.
     let mut unshared_bytes = HEADER_LEN + header.len();
     let mut count = 0;
-    for [key, value] in entries.iter().take(MAX_ENTRIES) {
+    for [key, value] in entries.iter().take(MAX_RUN_ENTRIES) {
         let next_key_prefix = common_prefix(key_prefix, key);
         let next_value_prefix = common_prefix(value_prefix, value);
         unshared_bytes += OFFSETS_LEN + key.len() + value.len();
 
         // The prefixes are stored once, so every entry but one saves them.
         let saved_bytes = count * (next_key_prefix.len() + next_value_prefix.len());
-        if unshared_bytes - saved_bytes > MAX_BYTES {
+        if unshared_bytes - saved_bytes > MAX_RUN_BYTES {
             break;
         }
         key_prefix = next_key_prefix;
