@@ -59,6 +59,7 @@ pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
     tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut fits)))
 }
 
+/// Returns whether the encoded `proposal` has only operations whose protobuf field number is in `kinds`.
 fn has_only_ops(proposal: &[u8], kinds: &[u32]) -> bool {
     all_protobuf_fields_match(proposal, |number, op| {
         number != PROPOSAL_OPS_FIELD || all_protobuf_fields_match(op, |kind, _| kinds.contains(&kind))

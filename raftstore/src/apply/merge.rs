@@ -30,6 +30,7 @@ impl ApplyBatch<'_> {
             return Ok(Err(RegionError { kind: None, message }));
         }
 
+        // Persist the target and this entry's position. The target's CommitMerge entry is later checked against both.
         let record = self.read_merge_state(region)?;
         let prepared = Some(Box::new(PreparedMerge { into: into.clone(), at: position }));
         self.write_merge_state(region, MergeState { prepared, ..record });
@@ -104,12 +105,16 @@ impl ApplyBatch<'_> {
         let peer = source
             .peer_on(self.store)
             .ok_or_else(|| corrupt_entry_error(region, position, "the source was never here"))?;
+        // The tombstone names the region that took over, so that source replicas which missed the merge can learn of
+        // it.
         let merged = Some((new_region.id, new_region.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));
+        // Forget the applier's copy of the source's metadata, and ignore apply tasks that still arrive for the source.
         self.pending_regions.lock().remove(&source.id);
         self.merged_sources.lock().insert(source.id);
 
+        // Persist this entry's position. Heartbeats announce it, so that followers apply the merge from their own log.
         let record = self.read_merge_state(region)?;
         self.write_merge_state(region, MergeState { absorbed: position, ..record });
         self.set_region(region, new_region.clone());
@@ -153,6 +158,7 @@ impl ApplyBatch<'_> {
         Ok(())
     }
 
+    /// Reads the region's persisted merge state. A region without that record has the default state.
     fn read_merge_state(&mut self, region: &Region) -> Result<MergeState, EngineError> {
         let value = self.read_meta(keys::merges_key(region.id))?;
         let record = value.map(|v| keys::decode_merges(&v)).transpose();

@@ -99,6 +99,7 @@ impl Applier {
         let hash_tasks = round.hash_tasks;
 
         let mut batch = WriteBatch { ops };
+        // A bug that only tests inject: metadata and data are written separately, so a crash can keep just one of them.
         if self.planted_torn_apply {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));
             let (state, data) = batch.ops.into_iter().partition(is_state);
@@ -185,6 +186,7 @@ impl<'a> ApplyBatch<'a> {
         }
     }
 
+    /// Adds the writes of one region's task to the batch. The task applies committed entries or destroys the replica.
     fn apply_task(&mut self, task: ApplyTask) -> Result<ApplyResult, EngineError> {
         let mut region = self.latest_region(task.region);
         let entries = match task.work {
@@ -207,6 +209,8 @@ impl<'a> ApplyBatch<'a> {
         for entry in &entries {
             let first_op = self.ops.len();
             let outcome = self.apply_entry(&mut region, entry)?;
+            // Two things cannot be part of the write batch, and must be done before the next entry: ingesting this
+            // entry's SST files, and taking the engine snapshots for its consistency checks.
             self.ingest(&region, outcomes.last().map(|previous| previous.position), first_op)?;
             self.take_hash_snapshots(&region, outcome.position)?;
             outcomes.push(outcome);
@@ -251,6 +255,8 @@ impl<'a> ApplyBatch<'a> {
         }
     }
 
+    /// Applies one committed log entry, and returns the result of each proposal and region change in it. If the entry
+    /// changes the region, `region` is replaced by the new metadata.
     fn apply_entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
         debug_assert!(
             self.ingest_files.is_empty() && self.consistency_check_ids.is_empty(),
@@ -274,6 +280,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(outcome)
     }
 
+    /// Applies an entry that holds client proposals, a split or a merge step, and records their results in `outcome`.
     fn apply_command(
         &mut self,
         region: &mut Arc<Region>,
@@ -288,6 +295,7 @@ impl<'a> ApplyBatch<'a> {
             return Err(corrupt_entry_error(region, position, reason));
         }
 
+        // A refused proposal writes nothing, and does not affect the other proposals of the entry.
         for proposal in command.proposals {
             let verdict = self.check_proposal(region, position, &proposal);
             if verdict.is_ok() {
@@ -338,6 +346,8 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
+    /// Translates one operation of a proposal into engine writes. SST files and consistency checks are only noted here,
+    /// and handled after the entry. A run is one record that stands for the locks of many keys.
     fn apply_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
         match op.kind {
             Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(column_family(put.cf)?, put.key, put.value)),
@@ -345,13 +355,14 @@ impl<'a> ApplyBatch<'a> {
             Some(Kind::DeleteRange(range)) => {
                 // A run that crosses an end of the range must lose only its locks inside the range.
                 if range.cf() == Cf::Lock {
-                    let borders = [&range.start_key, &range.end_key].into_iter().filter(|key| !key.is_empty());
-                    self.cut_runs(&Vec::from_iter(borders.cloned()))?;
+                    let bounds = [&range.start_key, &range.end_key].into_iter().filter(|key| !key.is_empty());
+                    self.cut_runs(&Vec::from_iter(bounds.cloned()))?;
                 }
                 self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
             }
             Some(Kind::Move(op)) => self.apply_move(op)?,
             Some(Kind::Ingest(ingest)) => self.ingest_files.push((column_family(ingest.cf)?, ingest)),
+            // Turns locks of a run into ordinary records.
             Some(Kind::Unpack(unpack)) => {
                 if let Some(run) = self.read_run(&unpack.key)? {
                     self.ops.extend(run.unpack(&unpack));
@@ -390,7 +401,7 @@ impl<'a> ApplyBatch<'a> {
 
     /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
     fn read_value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
-        self.index_new_ops();
+        self.update_pending_write_index();
         if let Some(value) = self.pending_values.get(key) {
             return Ok(value.clone());
         }
@@ -402,7 +413,7 @@ impl<'a> ApplyBatch<'a> {
 
     /// Brings `pending_values` and `deleted_ranges` up to date with `ops`. Only reads call it, so a batch without
     /// reads pays nothing.
-    fn index_new_ops(&mut self) {
+    fn update_pending_write_index(&mut self) {
         for op in &self.ops[self.indexed_op_count..] {
             match op {
                 WriteOp::Put(cf, key, value) => {

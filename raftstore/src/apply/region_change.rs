@@ -24,6 +24,8 @@ use crate::{
 pub(super) type RegionChangeResult = Result<RegionChange, RegionError>;
 
 impl ApplyBatch<'_> {
+    /// Applies a split or a merge step. The inner error is a refusal that leaves the region unchanged; the outer one
+    /// stops the store.
     pub(super) fn apply_region_change(
         &mut self,
         region: &mut Arc<Region>,
@@ -46,6 +48,7 @@ impl ApplyBatch<'_> {
         }
     }
 
+    /// Applies a split. The parent keeps the leftmost part, and the other parts get new replicas. No data moves.
     fn apply_split(
         &mut self,
         region: &mut Arc<Region>,
@@ -66,18 +69,18 @@ impl ApplyBatch<'_> {
             "the parts of a split cover the parent"
         );
 
-        // No run may cross a region's border, so cut them in the batch that creates the borders.
+        // A run (one record for the locks of many keys) must lie in one region, so cut the runs at the split keys.
         self.cut_runs(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
-        let mut born = Vec::new();
+        let mut created_region_ids = Vec::new();
         for new in &regions[1..] {
             if self.create_split_replica(new, position)? {
-                born.push(new.id);
+                created_region_ids.push(new.id);
             }
         }
 
         self.set_region(region, regions[0].clone());
         info!(region = region.id.0, index = position.index.0, new = ?regions[1..].iter().map(|r| r.id.0).collect::<Vec<_>>(), "split");
-        Ok(Ok(RegionChange::Split { regions, born }))
+        Ok(Ok(RegionChange::Split { regions, born: created_region_ids }))
     }
 
     /// Creates the local replica of a region that was just split off, by writing its initial metadata. Returns whether
@@ -101,6 +104,8 @@ impl ApplyBatch<'_> {
         Ok(true)
     }
 
+    /// Applies a Raft membership change, whose context lists the resulting peers. The inner error is a refusal, because
+    /// the term or epoch has changed since the proposal.
     pub(super) fn apply_conf_change(
         &mut self,
         region: &mut Arc<Region>,

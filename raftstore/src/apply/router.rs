@@ -97,6 +97,7 @@ impl ApplyRouter {
         routed
     }
 
+    /// Queues a slow task for the background apply thread, behind the region's tasks that were waiting.
     fn route_heavy(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
         self.backlog_bytes += task_bytes(&task);
         let backlog = self.regions.entry(task.region.id).or_default();
@@ -116,6 +117,7 @@ impl ApplyRouter {
 
         let backlog = self.regions.get_mut(&region).expect("a region with a task has a backlog");
         backlog.background_tasks -= 1;
+        // The region has left the apply thread, so its waiting tasks can be routed again, ahead of newer ones.
         if backlog.background_tasks == 0 {
             self.backlog_bytes -= backlog.waiting_tasks.iter().map(task_bytes).sum::<usize>();
             unrouted_tasks.splice(..0, backlog.waiting_tasks.drain(..));

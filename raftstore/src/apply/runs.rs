@@ -9,7 +9,7 @@ use super::ApplyBatch;
 use crate::engine::{EngineError, WriteOp, run::Run};
 
 impl ApplyBatch<'_> {
-    /// Returns the run under `key`, as the writes of this batch leave it.
+    /// Returns the run (one record for the locks of many keys) under `key`, as the writes of this batch leave it.
     pub(super) fn read_run(&self, key: &Bytes) -> Result<Option<Run>, EngineError> {
         let changes_key = |op: &&WriteOp| match op {
             WriteOp::Put(cf, op_key, _) | WriteOp::Delete(cf, op_key) => *cf == Cf::Lock && op_key == key,
@@ -21,19 +21,20 @@ impl ApplyBatch<'_> {
         }
     }
 
-    /// Cuts the runs that cross one of the sorted `borders`.
-    pub(super) fn cut_runs(&mut self, borders: &[Bytes]) -> Result<(), EngineError> {
-        // The candidates are the runs in the engine that may cross a border, and those that this batch has written.
+    /// Cuts each run that crosses one of the sorted `bounds` into runs that do not. A run is one record for the locks of
+    /// many keys, and is stored under the last of them.
+    pub(super) fn cut_runs(&mut self, bounds: &[Bytes]) -> Result<(), EngineError> {
+        // The candidates are the runs in the engine that may cross a bound, and those that this batch has written.
         let index = self.base_snapshot.get_or_init(|| self.engine.snapshot()).runs();
-        let old_keys = borders.iter().flat_map(|border| index.overlapping(border, border)).map(|run| run.key.clone());
+        let old_keys = bounds.iter().flat_map(|bound| index.overlapping(bound, bound)).map(|run| run.key.clone());
         let new_keys = self.ops.iter().filter_map(Run::written_by).map(|run| run.key);
 
         for key in BTreeSet::from_iter(old_keys.chain(new_keys)) {
             // The index may differ between replicas, so only the run itself decides.
-            let crosses = |run: &Run| borders.iter().any(|border| run.first_key() < border && *border <= run.key);
+            let crosses = |run: &Run| bounds.iter().any(|bound| run.first_key() < bound && *bound <= run.key);
             if let Some(run) = self.read_run(&key)?.filter(|run| !self.planted_uncut_run && crosses(run)) {
                 self.ops.push(WriteOp::Delete(Cf::Lock, key));
-                self.ops.extend(run.cut(borders).into_iter().map(|run| WriteOp::Put(Cf::Lock, run.key, run.record)));
+                self.ops.extend(run.cut(bounds).into_iter().map(|run| WriteOp::Put(Cf::Lock, run.key, run.record)));
             }
         }
         Ok(())

@@ -35,6 +35,7 @@ impl StoreHandle {
             return true;
         }
 
+        // Find the term in which reads of this region began to fail here. Failures older than the window are forgotten.
         let now = self.shared.clock.now();
         let first_term = {
             let mut failures = self.shared.failed_reads.lock();

@@ -93,6 +93,8 @@ impl StoreHandle {
         }
     }
 
+    /// Takes a linearizable snapshot without asking a quorum. Returns `None` if the leader has no valid lease, and an
+    /// error if this replica does not lead `target`.
     fn snapshot_under_lease(
         &self,
         replica: &ReplicaShared,
@@ -174,6 +176,8 @@ impl StoreHandle {
             Ok(_) | Err(_) => return Err(self.no_replica_error(target.region)),
         }
 
+        // A quorum has confirmed the leader. The applied index is read first, so that the snapshot contains at least
+        // the entries up to it.
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
 
@@ -221,6 +225,8 @@ impl StoreHandle {
         self.replica_snapshot(target, |replica| replica.applied() >= index)
     }
 
+    /// Takes a snapshot for a follower read. Returns `None` if the local replica is missing, fails `has_caught_up`, has
+    /// another epoch, is being merged or installs a Raft snapshot.
     fn replica_snapshot(
         &self,
         target: &Target,
@@ -240,6 +246,7 @@ impl StoreHandle {
         // Both show in the replica's published state before they change any data.
         let still_exists = self.shared.replicas.is_current(target.region, &replica);
         let after = replica.view();
+        // `restorations` advances whenever the installation of a Raft snapshot starts or ends.
         let is_unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
         if !still_exists || !is_readable(config, &after, target) || !is_unchanged {
             return None;
@@ -289,6 +296,7 @@ impl StoreHandle {
         let started_at = self.shared.clock.now();
         let _span = self.shared.metrics.traced_proposals.start(target.region, bytes);
 
+        // Queue the proposal for the store loop. If the store stops before it answers, the entry may still commit.
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
         let result = match answer {
             Err(reason) => Err(rejection_error(reason, target.region).into()),
@@ -349,6 +357,7 @@ impl StoreHandle {
         self.shared.replicas.with(target.region, check).unwrap_or_else(|| Err(self.no_replica_error(target.region)))
     }
 
+    /// Sends a split, merge, membership change or leader transfer to the store loop, and waits for its result.
     async fn request_admin_change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
         self.check_published_leader(target)?;
 
@@ -387,7 +396,8 @@ impl StoreHandle {
         // The receiver gives its slot back when it is dropped. If none is created, that is done below.
         let used_slots = self.shared.incoming_snapshot_count.fetch_add(1, Ordering::AcqRel);
         let receiver = if used_slots < MAX_INCOMING_SNAPSHOTS {
-            let number = self.shared.next_ticket.fetch_add(1, Ordering::Relaxed);
+            // The counter of request ids also serves to make the folder's name unique.
+            let number = self.shared.next_request_id.fetch_add(1, Ordering::Relaxed);
             let folder = format!("received-{}-{number}", meta.region.id.0);
             SnapshotReceiver::begin(self.shared.clone(), message, meta, folder)
         } else {
@@ -510,6 +520,7 @@ impl StoreHandle {
     /// nor wakes hibernating regions, so the snapshot may be stale. The list is empty if the store is stopping or too
     /// busy.
     pub async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
+        // The store loop answers this empty request only after it has published the results of earlier events.
         let answer = match self.shared.submit_request(Event::Look) {
             Ok(answer) => answer.await.ok(),
             Err(_) => None,
@@ -608,6 +619,7 @@ impl StoreHandle {
         // Replies come after the states, so that a caller who gets one sees its effect.
         self.shared.deliver_replies(std::mem::take(&mut effects.replies));
 
+        // Publish the health of the disk and of the log.
         if let Some(score) = effects.slow_score {
             self.shared.metrics.slow_score.set(score.into());
         }
@@ -648,6 +660,7 @@ fn rejection_error(reason: InboxRejection, region: RegionId) -> RegionError {
 fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> bool {
     view.region.epoch == target.epoch
         && (!view.merging || config.has_planted_bug(Planted::ResolveMerging))
+        // `restorations` is odd while a Raft snapshot is being installed.
         && (view.restorations.is_multiple_of(2) || config.has_planted_bug(Planted::ReadRestoring))
 }
 

@@ -18,6 +18,8 @@ pub(super) fn precheck_snapshot(meta: &SnapshotMeta, store: StoreId, replicas: &
         return Err(format!("{store} has no peer in {}", region.id));
     }
 
+    // The snapshot must be newer than the region's own replica, and must not overwrite another region's keys. A replica
+    // that was merged away is no obstacle, because the merge's target replaces it.
     for replica in replicas {
         let local_region = &replica.view.region;
         if local_region.id == region.id {

@@ -63,10 +63,12 @@ pub struct Tenure {
 }
 
 impl Tenure {
+    /// Records the time of an election or a merge, if the replica's state shows one between `before` and `view`.
     fn update(&mut self, before: Option<&ReplicaView>, view: &ReplicaView, clock: &dyn MonotonicClock) {
         let is_newly_elected = view.role == Role::Leader
             && before.is_none_or(|before| (before.role, before.term) != (view.role, view.term));
         if is_newly_elected {
+            // The first leader of a new cluster's region has no predecessor that could have served its keys.
             let is_founder = view.term.0 == crate::keys::INITIAL.term.0 + 1 && view.region.epoch.version <= 1;
             self.elected_at = (!is_founder).then(|| clock.now());
         }
@@ -180,6 +182,7 @@ impl ReplicaShared {
             self.notify_watchers(sender);
         }
 
+        // Compare the views with the lease left out, because it is renewed constantly.
         log_changed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
     }
 
@@ -375,6 +378,7 @@ impl ReplicaRegistry {
         }
     }
 
+    /// Applies `change` to a copy of the region's shard and swaps that in, so that readers need no lock.
     fn update_shard(&self, region: RegionId, change: impl FnOnce(&mut Shard) -> Option<Arc<ReplicaShared>>) {
         let slot = &self.shards[shard(region)];
         let mut copy = Shard::clone(&slot.load());
@@ -414,7 +418,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Inbox,
     pub(crate) replicas: ReplicaRegistry,
     pending_requests: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
-    pub(crate) next_ticket: AtomicU64,
+    pub(crate) next_request_id: AtomicU64,
     /// The number of snapshots being received.
     pub(crate) incoming_snapshot_count: AtomicUsize,
     pub(crate) metrics: Metrics,
@@ -441,7 +445,7 @@ impl Shared {
             clock,
             replicas: ReplicaRegistry::new(replicas),
             pending_requests: Mutex::default(),
-            next_ticket: AtomicU64::new(1),
+            next_request_id: AtomicU64::new(1),
             incoming_snapshot_count: AtomicUsize::new(0),
         }
     }
@@ -451,7 +455,7 @@ impl Shared {
         &self,
         event: impl FnOnce(RequestId) -> Event,
     ) -> Result<oneshot::Receiver<RequestOutcome>, InboxRejection> {
-        let ticket = RequestId(self.next_ticket.fetch_add(1, Ordering::Relaxed));
+        let ticket = RequestId(self.next_request_id.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
         // The answer may come before `push` returns, so its sender is registered first.
         self.pending_requests.lock().insert(ticket, sender);

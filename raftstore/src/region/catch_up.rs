@@ -40,6 +40,7 @@ impl Replica {
     /// Starts building a snapshot if raft-rs asked for one that was not available.
     pub(super) fn request_snapshot_build(&mut self, out: &mut Outbox) {
         let peers = self.node.store().take_wants_snapshot();
+        // Build nothing if all peers that need a snapshot are on stores whose disks are full.
         let has_room =
             |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full_stores.contains(&peer.store));
         if !peers.into_iter().any(has_room) {
@@ -47,6 +48,7 @@ impl Replica {
         }
 
         let replaces_older = self.snapshots.request_build(self.applied.index, &mut out.snapshots);
+        // The older snapshot is being deleted, so raft-rs must no longer send it.
         if replaces_older {
             self.node.mut_store().offer_snapshot(None);
         }
@@ -72,6 +74,7 @@ impl Replica {
             }
             _ => false,
         };
+        // raft-rs sends the peer no entries until it learns the snapshot's outcome, so report the failure at once.
         if !is_sending {
             self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
         }
@@ -115,6 +118,7 @@ impl Replica {
         is_accepted
     }
 
+    /// Checks that this replica can use a received snapshot, and passes it to raft-rs. Fails with the reason if not.
     fn accept_snapshot(&mut self, envelope: &wire::RaftMessage) -> Result<SnapshotMeta, String> {
         let (message, meta) = message::decode_snapshot(envelope).map_err(|reason| reason.to_string())?;
 
@@ -128,6 +132,9 @@ impl Replica {
         if self.snapshots.is_installing() {
             return Err("another one is being taken".into());
         }
+        // A replica that waits to be merged into a neighbour must stay as it is, unless the snapshot has a later
+        // version of the region. And the target of a merge applies CommitMerge from its own log, because that destroys
+        // the source's local replica.
         if self.has_prepared_merge() && meta.region.epoch.version == self.region.epoch.version {
             return Err("this replica waits for its end by a merge".into());
         }
@@ -152,8 +159,9 @@ impl Replica {
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
         let has_no_pending_writes = self.applied.index == self.pending_writes.applying_index
-            && self.pending_writes.held_ready_number <= self.pending_writes.persisted_ready_number;
+            && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
 
+        // The installation deletes the data of the old range, of the new range, and of regions merged into this one.
         let hard_state = self.node.raft.hard_state();
         let own_region = &self.region;
         let install_task = |content: SnapshotMeta, folder, sources: &[ReplicaToDestroy]| {
@@ -246,8 +254,9 @@ impl Replica {
 
         // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even
         // if an active peer then needs a snapshot.
+        let normal_limit_factor = 1;
         let past_absent_peers =
-            self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed_by_active));
+            self.truncation.midpoint_if_oversized(last, normal_limit_factor).map(|middle| middle.min(needed_by_active));
         let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCH_UP_LIMIT_FACTOR);
         [past_absent_peers, past_all_peers].into_iter().flatten().fold(matched_by_all, Ord::max)
     }

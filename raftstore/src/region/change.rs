@@ -133,7 +133,7 @@ impl AdminChanges {
         }
     }
 
-    pub(super) fn set_pending_commit_merge(&mut self, position: Position) {
+    pub(super) fn set_pending_merge_decision(&mut self, position: Position) {
         debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
         self.pending_change = Some(PendingChange::MergeDecision { position });
     }
@@ -144,14 +144,15 @@ impl AdminChanges {
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
-    pub(super) fn on_leadership_lost(&mut self, doubt_ticks: u32, replies: &mut Replies) {
+    pub(super) fn on_leadership_lost(&mut self, outcome_timeout_ticks: u32, replies: &mut Replies) {
         if let Some(ticket) = self.pending_change.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
 
+        // Stepping down is what a leader transfer aims at. It now waits up to `outcome_timeout_ticks` to learn the new leader.
         if let Some(leader_transfer) = &mut self.leader_transfer {
             leader_transfer.stage = Stage::Resigned;
-            leader_transfer.ticks_left = doubt_ticks;
+            leader_transfer.ticks_left = outcome_timeout_ticks;
         }
     }
 
@@ -221,6 +222,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Validates a split and proposes it. The request `ticket` is answered when the entry is applied.
     fn begin_split(
         &mut self,
         ticket: RequestId,
@@ -247,6 +249,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Validates a membership change and records its steps, which `drive_membership` then proposes one at a time.
     fn begin_membership_change(
         &mut self,
         now: Instant,
@@ -256,6 +259,7 @@ impl Replica {
         self.check_no_pending_change()?;
         let steps = membership::plan_steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
 
+        // A step that changes the voters (joint consensus) must not leave the region without a working quorum.
         if let Some(step) = steps.iter().find(|step| step.is_joint()) {
             self.check_learners_caught_up(now, step)?;
             // A leader that has just left hibernation does not know who is alive. `drive_membership` checks that later.
@@ -322,12 +326,14 @@ impl Replica {
         if !self.is_leader() || !self.node.raft.apply_to_current_term() || self.node.raft.has_pending_conf() {
             return;
         }
+        // A region that waits to be merged into a neighbour must keep its peers.
         if self.has_prepared_merge() {
             return;
         }
 
+        // In raft-rs, an empty configuration change leaves the joint configuration.
         if membership::is_joint(&self.region) {
-            let peers = membership::peers_after_leaving(&self.region);
+            let peers = membership::peers_after_leaving_joint(&self.region);
             self.propose_membership(peers, ConfChangeV2::default());
             return;
         }
@@ -337,6 +343,7 @@ impl Replica {
             return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
         };
 
+        // Peers may have failed or fallen behind since the request was accepted, so check again before voters change.
         if step.is_joint() {
             let quorum_check = self.check_quorum_alive(now, &step);
             if quorum_check.is_err() && self.has_just_woken() {
@@ -389,15 +396,19 @@ impl Replica {
     ) {
         match change {
             Ok(RegionChange::Split { regions, .. }) => {
+                // The first part is this region. The others are remembered for EpochMismatch errors, which redirect
+                // clients.
                 self.set_region(regions[0].clone());
                 self.changes.split_off = regions[1..].into();
                 let all_parts = regions.iter().map(|part| Region::clone(part)).collect();
-                self.answer_change(position, Ok(all_parts), out);
+                self.answer_pending_split_or_merge(position, Ok(all_parts), out);
             }
             Ok(RegionChange::Merge { region, step }) => self.on_merge_step_applied(position, region, step, out),
             Ok(RegionChange::Peers { region, change }) => self.on_membership_applied(region, &change, out),
             Err(error) => {
-                self.answer_change(position, Err(error.clone().into()), out);
+                self.answer_pending_split_or_merge(position, Err(error.clone().into()), out);
+                // A refused step ends a membership change, unless the region still has to leave its joint
+                // configuration.
                 if let Some(PendingChange::Peers { steps, .. }) = &self.changes.pending_change
                     && !membership::is_joint(&self.region)
                 {
@@ -427,12 +438,18 @@ impl Replica {
 
     /// Called when the entry at `applied` is applied. If the pending split or merge was proposed at that index, answers
     /// its caller.
-    fn answer_change(&mut self, applied: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+    fn answer_pending_split_or_merge(
+        &mut self,
+        applied: Position,
+        result: Result<Vec<Region>, AdminError>,
+        out: &mut Outbox,
+    ) {
         let Some(position) = self.changes.pending_change.as_ref().and_then(PendingChange::position) else { return };
         if position.index != applied.index {
             return;
         }
 
+        // The change is over, so followers can again learn of commits with the next append or heartbeat.
         self.node.skip_bcast_commit(true);
         // Another term at the same index means that another leader's entry has replaced the proposed one.
         let result = if position.term == applied.term { result } else { Err(RegionError::stale_command().into()) };
@@ -441,6 +458,8 @@ impl Replica {
         }
     }
 
+    /// Updates the replica's metadata and merge state after a merge entry is applied. `Prepared` and `RolledBack` happen
+    /// in the merge's source, `Absorbed` (committed) and `Abandoned` in its target.
     fn on_merge_step_applied(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
         let mut record = self.changes.merge_progress.record.clone();
         match step {
@@ -451,6 +470,7 @@ impl Replica {
                 // Fail pending reads, because a region that is being merged away serves none.
                 let error = self.epoch_mismatch();
                 self.reads.fail_all(&error, &mut out.replies);
+                // PrepareMerge is applied, so commits need no broadcast of their own any more.
                 self.node.skip_bcast_commit(true);
             }
             MergeStep::RolledBack => {
@@ -464,11 +484,11 @@ impl Replica {
                 record.absorbed = position;
                 self.set_region(region.clone());
                 self.changes.merge_progress.set_merge_record(record);
-                self.answer_change(position, Ok(Vec::new()), out);
+                self.answer_pending_split_or_merge(position, Ok(Vec::new()), out);
             }
             MergeStep::Abandoned => {
                 self.set_region(region);
-                self.answer_change(position, Ok(Vec::new()), out);
+                self.answer_pending_split_or_merge(position, Ok(Vec::new()), out);
             }
         }
     }
@@ -493,6 +513,7 @@ impl Replica {
         view::epoch_mismatch(&self.region, &self.changes.split_off)
     }
 
+    /// Validates a leader transfer to the voter on `store` and records it. `drive_leader_transfer` then carries it out.
     fn begin_leader_transfer(&mut self, ticket: RequestId, store: StoreId) -> Result<(), AdminError> {
         let id = self.region.id;
         self.check_no_pending_change()?;
@@ -539,6 +560,7 @@ impl Replica {
                 }
             }
             Stage::HandedToRaft => {
+                // raft-rs clears `lead_transferee` when it gives the transfer up.
                 if self.is_leader() && self.node.raft.lead_transferee.is_none() {
                     self.end_leader_transfer(Err(refused(format!("{to} on {store} did not take over in time"))), out);
                 }

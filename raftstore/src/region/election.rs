@@ -105,6 +105,7 @@ impl Election {
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
     /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
     pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, state: ElectionState) -> usize {
+        // Choose a new timeout only when the term, role, leader or epoch has changed.
         if self.timeout_inputs != Some((state, region.epoch)) {
             self.timeout_inputs = Some((state, region.epoch));
             self.rng_state = mix(self.rng_state.wrapping_add(state.term.0));
@@ -120,6 +121,7 @@ impl Election {
 /// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
 /// not tick in step.
 fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ticks: u32, random: u64) -> u32 {
+    // All replicas compute the same pseudo-random order of the voters. This voter's rank in it selects its time slot.
     let sort_key = |peer: PeerId| mix(mix(region.id.0 ^ state.term.0.rotate_left(32)) ^ peer.0);
     let may_campaign = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != state.leader;
     let voters = || region.peers.iter().filter(may_campaign).map(|peer| peer.id);

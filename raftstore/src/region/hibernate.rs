@@ -37,13 +37,13 @@ pub(super) struct Hibernation {
     quiet_since: Option<Instant>,
     idle_ticks: u32,
     /// The followers that have agreed to hibernate.
-    agreeing_peers: BTreeSet<PeerId>,
+    peers_ready_to_hibernate: BTreeSet<PeerId>,
     /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
-    grace_ticks: u32,
+    post_wake_grace_ticks: u32,
     /// Until when a wake-up by a read shows that the region is in use.
     read_window_end: Option<Instant>,
     /// The remaining ticks for which a region in use stays awake.
-    in_use_ticks: u32,
+    stay_awake_ticks: u32,
 }
 
 impl Hibernation {
@@ -51,7 +51,7 @@ impl Hibernation {
     fn end(&mut self) {
         self.hibernating = false;
         self.idle_ticks = 0;
-        self.agreeing_peers.clear();
+        self.peers_ready_to_hibernate.clear();
     }
 
     /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
@@ -71,7 +71,7 @@ impl Replica {
         if self.is_hibernating() && self.is_leader() {
             // Give peers a full timeout to respond, and forget which of them were active before hibernation.
             self.node.raft.election_elapsed = 0;
-            self.hibernation.grace_ticks = self.config.election_ticks;
+            self.hibernation.post_wake_grace_ticks = self.config.election_ticks;
             for peer in self.region.peers.iter().filter(|peer| peer.id != self.peer.id) {
                 if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.0) {
                     progress.recent_active = false;
@@ -87,16 +87,17 @@ impl Replica {
             let state = &mut self.hibernation;
             let ticks = self.config.election_ticks;
             // A second wake-up within the window shows that the region is being read, so it stays awake for a while.
-            state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTION_TIMEOUTS * ticks } else { 0 };
+            state.stay_awake_ticks =
+                if state.read_window_end > Some(now) { IN_USE_ELECTION_TIMEOUTS * ticks } else { 0 };
             state.read_window_end =
-                Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTION_TIMEOUTS * ticks));
+                Some(now + self.config.tick * (state.stay_awake_ticks + READ_WINDOW_ELECTION_TIMEOUTS * ticks));
         }
         self.wake();
     }
 
     /// Whether this leader has just left hibernation, and does not know yet which peers are alive.
     pub(super) fn has_just_woken(&self) -> bool {
-        self.hibernation.grace_ticks > 0
+        self.hibernation.post_wake_grace_ticks > 0
     }
 
     /// Returns whether the replica has applied its whole log and has no pending work.
@@ -106,7 +107,7 @@ impl Replica {
         let applied = self.applied.index.0;
         let is_log_settled = log.committed == last
             && applied == last
-            && self.pending_writes.held_ready_number <= self.pending_writes.persisted_ready_number;
+            && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
         let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
         let is_changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
 
@@ -128,17 +129,19 @@ impl Replica {
     /// Counts one more tick for which this leader has been idle. The leader hibernates once it has been idle long
     /// enough and all other peers have agreed to hibernate.
     pub(super) fn tick_idle(&mut self) {
-        self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
-        self.hibernation.in_use_ticks = self.hibernation.in_use_ticks.saturating_sub(1);
+        self.hibernation.post_wake_grace_ticks = self.hibernation.post_wake_grace_ticks.saturating_sub(1);
+        self.hibernation.stay_awake_ticks = self.hibernation.stay_awake_ticks.saturating_sub(1);
 
         if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
             self.hibernation.end();
             return;
         }
+        // Idle long enough, the leader asks on its heartbeats; it stops ticking only when every follower has agreed.
 
         self.hibernation.idle_ticks += 1;
         let mut others = self.region.peers.iter().filter(|peer| peer.id != self.peer.id);
-        if self.wants_to_hibernate() && others.all(|peer| self.hibernation.agreeing_peers.contains(&peer.id)) {
+        if self.wants_to_hibernate() && others.all(|peer| self.hibernation.peers_ready_to_hibernate.contains(&peer.id))
+        {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
             self.hibernation.hibernating = true;
             self.node.mut_store().release_cache(self.applied.index);
@@ -146,7 +149,7 @@ impl Replica {
     }
 
     fn wants_to_hibernate(&self) -> bool {
-        self.hibernation.in_use_ticks == 0
+        self.hibernation.stay_awake_ticks == 0
             && self.hibernation.idle_ticks >= IDLE_ELECTION_TIMEOUTS * self.config.election_ticks
     }
 
@@ -165,15 +168,16 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeatResponse if self.is_leader() => {
                 if envelope.sleeps {
-                    self.hibernation.agreeing_peers.insert(from);
+                    self.hibernation.peers_ready_to_hibernate.insert(from);
                 } else if self.is_hibernating() {
                     // This follower is awake: it missed the request to hibernate, or was woken. So the leader must wake
                     // too.
                     self.wake();
                 } else {
-                    self.hibernation.agreeing_peers.remove(&from);
+                    self.hibernation.peers_ready_to_hibernate.remove(&from);
                 }
             }
+            // The leader's request to hibernate must not wake the follower.
             MessageType::MsgHeartbeat if envelope.sleeps => {}
             _ => self.wake(),
         }
@@ -207,6 +211,7 @@ impl Replica {
             return self.wake_if_quorum_lost(is_alive);
         }
 
+        // `quiet_since` is when this follower began to hibernate. It is unset if the leader has been heard since.
         let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
 

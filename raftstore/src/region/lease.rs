@@ -99,14 +99,14 @@ impl Lease {
         // In a joint configuration, the lease needs a majority of the new voters and one of the old voters.
         let is_incoming = |role| matches!(role, PeerRole::Voter | PeerRole::IncomingVoter);
         let is_outgoing = |role| matches!(role, PeerRole::Voter | PeerRole::DemotingVoter);
-        let incoming_start = self.quorum_start(region, own_peer_id, now, is_incoming)?;
-        let outgoing_start = self.quorum_start(region, own_peer_id, now, is_outgoing)?;
+        let incoming_start = self.quorum_acked_send_time(region, own_peer_id, now, is_incoming)?;
+        let outgoing_start = self.quorum_acked_send_time(region, own_peer_id, now, is_outgoing)?;
         Some(incoming_start.min(outgoing_start) + self.duration)
     }
 
     /// Returns the start of the lease: the newest send time such that a majority has acknowledged that heartbeat or a
     /// later one. Only peers whose role passes `counts` take part.
-    fn quorum_start(
+    fn quorum_acked_send_time(
         &self,
         region: &Region,
         own_peer_id: PeerId,

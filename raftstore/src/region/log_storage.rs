@@ -19,11 +19,11 @@ use crate::log::{LogEngine, LogState, Position};
 /// proposal limits and the limit on the apply backlog.
 const STORE_CACHE_BYTES: usize = 256 << 20;
 /// The minimum and maximum size of one replica's entry cache, in bytes. Each gets a share of `STORE_CACHE_BYTES`.
-const CACHE_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
+const REPLICA_CACHE_BYTES_RANGE: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
 
 /// Returns the entry cache size of each replica, in bytes, on a store with this many replicas.
 pub(crate) fn cache_bytes_per_replica(replicas: usize) -> usize {
-    (STORE_CACHE_BYTES / replicas.max(1)).clamp(*CACHE_BYTES.start(), *CACHE_BYTES.end())
+    (STORE_CACHE_BYTES / replicas.max(1)).clamp(*REPLICA_CACHE_BYTES_RANGE.start(), *REPLICA_CACHE_BYTES_RANGE.end())
 }
 
 /// The log of one replica.
@@ -127,6 +127,7 @@ impl LogStorage {
             self.last,
         );
 
+        // A new leader's entries overwrite the conflicting end of the log.
         while let Some(dropped) = self.cache.pop_back_if(|entry| entry.index >= first.index) {
             self.cache_bytes -= entry_size(&dropped);
         }
@@ -171,6 +172,7 @@ impl LogStorage {
         self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
+    /// Reads the entries in `low..high` from the log engine, bypassing the cache. `max_bytes` may cut the result short.
     fn read(&self, low: u64, high: u64, max_bytes: u64) -> raft::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         self.log
@@ -205,6 +207,8 @@ impl Storage for LogStorage {
         }
 
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
+        // If `low` is not cached, read from the log engine, but only up to where the cache begins: later entries may
+        // not be on disk yet.
         let Some(first) = self.cache.front().map(|entry| entry.index).filter(|&first| first <= low) else {
             // Returning fewer entries than requested is fine: raft-rs asks again for the rest.
             let cached_from = self.cache.front().map_or(high, |entry| entry.index.min(high));
@@ -256,6 +260,7 @@ impl Storage for LogStorage {
         {
             return Ok(offered.clone());
         }
+        // Note the request, so that the replica starts building a snapshot. raft-rs asks again later.
         self.wants_snapshot.borrow_mut().push(PeerId(to));
         Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }

@@ -21,7 +21,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use crate::api::PeerChange;
 
 /// The maximum number of peers of a region: more than any placement needs, and few enough for one message.
-const PEERS_AT_MOST: usize = 32;
+const MAX_PEERS_PER_REGION: usize = 32;
 
 /// One Raft configuration change. It adds or removes one learner, or promotes and demotes peers through a joint state.
 #[derive(Clone, Debug, PartialEq)]
@@ -90,10 +90,11 @@ pub(crate) fn plan_steps(
     if stores.len() < adds.len() {
         return Err("two peers are to be added on one store".into());
     }
-    if named_peers.is_empty() || region.peers.len() + adds.len() > PEERS_AT_MOST {
-        return Err(format!("a change names 1 peer or more, and leaves {PEERS_AT_MOST} at most"));
+    if named_peers.is_empty() || region.peers.len() + adds.len() > MAX_PEERS_PER_REGION {
+        return Err(format!("a change names 1 peer or more, and leaves {MAX_PEERS_PER_REGION} at most"));
     }
 
+    // Learners are added first, then all voters change in one joint step, and removals come last.
     let mut steps = adds;
     if !joint.is_empty() {
         steps.push_back(ConfChangeStep(joint));
@@ -109,6 +110,7 @@ fn added_store(change: &PeerChange) -> Option<StoreId> {
     }
 }
 
+/// Checks that `peer` can join the region: it is a learner with nonzero ids, and its id and store are not in use.
 fn check_addition(region: &Region, peer: Peer) -> Result<(), String> {
     if peer.role != PeerRole::Learner || peer.id.0 == 0 || peer.store.0 == 0 {
         return Err(format!("{} on {} is not a learner with ids: peers begin as learners", peer.id, peer.store));
@@ -136,6 +138,7 @@ impl ConfChangeStep {
         })
     }
 
+    /// Returns the region's peers once this step is applied. Promoted and demoted peers have their joint-state roles.
     pub(crate) fn peers_after(&self, region: &Region) -> Vec<Peer> {
         let mut peers = region.peers.clone();
         for change in &self.0 {
@@ -152,6 +155,7 @@ impl ConfChangeStep {
     /// Converts this membership change step to raft-rs's `ConfChangeV2`.
     pub(crate) fn conf_change(&self) -> ConfChangeV2 {
         let mut conf_change = ConfChangeV2::default();
+        // `Explicit` keeps raft-rs from leaving the joint state by itself; the leader proposes that separately.
         if self.is_joint() {
             conf_change.set_transition(ConfChangeTransition::Explicit);
         }
@@ -179,7 +183,7 @@ fn set_role(peers: &mut [Peer], id: PeerId, role: PeerRole) {
 }
 
 /// Returns the region's peers after it leaves the joint state.
-pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
+pub(crate) fn peers_after_leaving_joint(region: &Region) -> Vec<Peer> {
     let final_role = |role| match role {
         PeerRole::IncomingVoter => PeerRole::Voter,
         PeerRole::DemotingVoter => PeerRole::Learner,
@@ -257,7 +261,7 @@ mod tests {
         let state = conf_state(&during);
         assert_eq!((state.voters, state.voters_outgoing, state.learners_next), (vec![1, 2, 4], vec![1, 2, 3], vec![3]));
 
-        let left = with_peers(&during, peers_after_leaving(&during));
+        let left = with_peers(&during, peers_after_leaving_joint(&during));
         assert_eq!((left.epoch.conf_ver, left.peers[2].role), (5, PeerRole::Learner));
 
         let removal = steps.pop_front().unwrap();

@@ -246,6 +246,8 @@ impl Replica {
         self.has_prepared_merge() && !self.config.has_planted_bug(Planted::MergeSourceStillRead)
     }
 
+    /// Validates a merge of this region into its neighbour `into`, and starts it. `local_target` is that neighbour as its
+    /// replica on this store knows it. The request `ticket` is answered when the merge commits or fails.
     pub(super) fn begin_merge(
         &mut self,
         now: Instant,
@@ -257,6 +259,7 @@ impl Replica {
         self.check_no_pending_change()?;
         check_mergeable(&self.region, &into).map_err(refused)?;
         self.check_local_target(&into, local_target)?;
+        // A leader that has just left hibernation does not know who is alive. `drive_merge` checks that later.
         if !self.has_just_woken() {
             self.check_peers_caught_up(now)?;
         }
@@ -266,6 +269,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Checks that this store's replica of the merge target has the epoch and range that the request names in `into`.
     fn check_local_target(&self, into: &Region, local_target: Option<&Region>) -> Result<(), AdminError> {
         match local_target {
             Some(local_target) if local_target.epoch == into.epoch && local_target.range == into.range => Ok(()),
@@ -277,6 +281,7 @@ impl Replica {
         }
     }
 
+    /// Checks that every peer responds and nearly has the whole log, because a merge cannot commit without all of them.
     fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
         let last = self.node.raft.raft_log.last_index();
         let is_caught_up =
@@ -307,6 +312,8 @@ impl Replica {
         if let Ok(position) = self.propose_change(kind, Vec::new()) {
             info!(region = self.region.id.0, into = into.id.0, index = position.index.0, "a merge is proposed");
             self.changes.mark_merge_proposed(position);
+            // Broadcast commits at once during the merge, because every store must apply PrepareMerge before it can
+            // finish.
             self.node.skip_bcast_commit(false);
         }
     }
@@ -316,6 +323,7 @@ impl Replica {
         self.prepared_merge().map(|p| p.into.id).or_else(|| self.changes.unproposed_merge_target().map(|into| into.id))
     }
 
+    /// Proposes a split or merge entry for the current epoch and term, and returns its position in the log.
     pub(super) fn propose_change(
         &mut self,
         kind: wire::region_change::Kind,
@@ -344,6 +352,8 @@ impl Replica {
 
         let Some(prepared) = self.prepared_merge().cloned() else { return };
         let term = self.term();
+        // Only a leader that has applied all earlier terms knows the merge's state. It proposes a rollback once per
+        // term.
         if !self.is_leader()
             || !self.node.raft.apply_to_current_term()
             || self.changes.merge_progress.rollback == Some(term)
@@ -366,6 +376,7 @@ impl Replica {
         // The target never fetches the source's log, so every peer must have PrepareMerge before the merge commits.
         let is_replicated_to_all = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
         let progress = &mut self.changes.merge_progress;
+        // After the timeout, ask the target to abandon the merge instead. Either request is repeated once per tick.
         let abandon = progress.ticks >= MERGE_ELECTION_TIMEOUTS * self.config.election_ticks;
         if (is_replicated_to_all || abandon) && progress.retry_ticks == 0 {
             progress.retry_ticks = 1;
@@ -373,6 +384,8 @@ impl Replica {
         }
     }
 
+    /// Asks the merge's target region to commit the merge, or to `abandon` it. The request goes to all of the target's
+    /// peers, so that it reaches whichever of them leads.
     fn send_merge_request(&self, prepared: &PreparedMerge, abandon: bool, out: &mut Outbox) {
         let merge_request = wire::MergeAsk {
             source_id: self.region.id.0,
@@ -396,6 +409,7 @@ impl Replica {
     /// local replica, if it has applied PrepareMerge.
     pub(crate) fn on_merge_request(&mut self, request: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
         self.wake();
+        // A request that cannot be served now is dropped, because the source's leader repeats it every tick.
         if self.check_no_pending_change().is_err() {
             return;
         }
@@ -416,7 +430,8 @@ impl Replica {
             let region = self.region.id.0;
             let source = request.source_id;
             info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
-            self.changes.set_pending_commit_merge(position);
+            self.changes.set_pending_merge_decision(position);
+            // Broadcast the commit at once, because the source's keys are not served until the merge ends.
             self.node.skip_bcast_commit(false);
         }
     }
@@ -473,6 +488,7 @@ impl Replica {
             return Vec::new();
         }
 
+        // Split the entries at the first CommitMerge, and tell the store to watch for when it can be applied.
         let first_merge = committed.iter().enumerate().find_map(|(i, entry)| Some((i, decode_commit_merge(entry)?)));
         let Some((offset, (change, commit))) = first_merge else { return committed };
         let entries = committed.split_off(offset);

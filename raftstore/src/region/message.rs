@@ -37,6 +37,7 @@ pub(crate) struct DropReason(pub(crate) &'static str);
 
 /// Decodes and validates the raft-rs message inside `envelope`.
 pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
+    // The protobuf parser recurses into nested groups without a limit, so scan for them before parsing.
     reject_protobuf_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD => Some(&[]),
         SNAPSHOT_FIELD => Some(&SNAPSHOT_CONF_STATE_FIELD_PATH),
@@ -120,6 +121,7 @@ fn reject_protobuf_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'sta
     Ok(())
 }
 
+/// Reads one protobuf varint (7 bits per byte, lowest first), and advances `bytes` past it.
 fn varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
@@ -176,6 +178,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
         return Err(DropReason("nobody asks for a snapshot: whoever leads finds out"));
     }
 
+    // The entries must have consecutive indexes, and terms that never fall and do not exceed the sender's.
     let mut previous_index = message.index;
     let mut previous_term = message.log_term;
     for entry in &message.entries {

@@ -107,7 +107,7 @@ pub(crate) struct Replica {
 #[derive(Default)]
 struct PendingWrites {
     /// The number of the last raft-rs `Ready` whose messages are held back until a log write completes.
-    held_ready_number: u64,
+    last_ready_awaiting_log_write: u64,
     /// The number of the last raft-rs `Ready` known to be written to the log.
     persisted_ready_number: u64,
     /// The number of the last raft-rs `Ready` that changed the term or vote.
@@ -247,6 +247,7 @@ impl Replica {
         self.region.peer(self.node.raft.leader_id.into())
     }
 
+    /// Returns a NotLeader error that points the client to the leader, or to the target of a running leader transfer.
     fn not_leader(&self) -> RegionError {
         let transferee = self.node.raft.lead_transferee.and_then(|id| self.region.peer(id.into()));
         let leader = transferee.or_else(|| self.leader()).filter(|leader| leader.id != self.peer.id);
@@ -262,6 +263,7 @@ impl Replica {
             self.node.mut_store().offer_snapshot(None);
         }
 
+        // Ticking raft-rs could start an election, so it is skipped while the replica must not campaign.
         if !self.can_campaign() {
             return false;
         }
@@ -277,6 +279,7 @@ impl Replica {
             || membership::is_joint(&self.region);
         self.tick_merge();
 
+        // In a new cluster, each region's first peer campaigns without waiting for an election timeout.
         let role = self.node.raft.state;
         let leader_known = self.leader().is_some();
         if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
@@ -285,13 +288,16 @@ impl Replica {
         }
         self.handle_role_change(now, out);
 
+        // Fail the proposals and reads that have waited too long.
         self.proposals.tick(&mut out.replies);
         let timeout_error = RegionError::not_leader(self.region.id, None, self.term());
         self.reads.tick(&timeout_error, &mut out.replies);
 
+        // Time out a leader transfer, hand over if this leader was demoted, ask whether a long leaderless replica is
+        // still a member, and count towards hibernation.
         self.tick_leader_transfer(out);
         self.resign_as_learner(now);
-        self.check_stale_state(out);
+        self.ask_peers_if_still_member(out);
         self.tick_idle();
 
         has_work || self.is_hibernating() || self.node.has_ready()
@@ -317,6 +323,8 @@ impl Replica {
         self.handle_role_change(now, out);
     }
 
+    /// Validates a Raft message, updates the hibernation state, and passes the message to raft-rs. Fails with the reason
+    /// if the message is dropped as invalid.
     fn try_receive(
         &mut self,
         now: Instant,
@@ -354,6 +362,7 @@ impl Replica {
         // Ignore the error: raft-rs refuses only messages from non-members here.
         self.node.step(message).unwrap_or_default();
 
+        // `sleeps` on a heartbeat is the leader's request to hibernate.
         if kind == MessageType::MsgHeartbeat && is_current_term && envelope.sleeps {
             self.hibernate_if_caught_up(now, commit);
         }
@@ -374,6 +383,7 @@ impl Replica {
         let role = self.node.raft.state;
         match message.get_msg_type() {
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
+                // A heartbeat also tells how far the log may be truncated, and where the last committed merge entry is.
                 self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let index = LogIndex(envelope.absorbed_index);
                 let term = Term(envelope.absorbed_term);
@@ -402,8 +412,9 @@ impl Replica {
                 }
             }
             MessageType::MsgAppendResponse
-                if is_current_term && !message.reject && self.needs_acknowledgement(from, message.index) =>
+                if is_current_term && !message.reject && self.is_ack_needed_for_quorum(from, message.index) =>
             {
+                // This follower helped to complete a quorum, so appends to its store must not be delayed for batching.
                 out.quorum_stores.push(from.store);
             }
             MessageType::MsgRequestVoteResponse
@@ -432,6 +443,8 @@ impl Replica {
         self.proposals.push(request.ticket, proposal, request.bytes);
     }
 
+    /// Checks that this replica can accept a write now: it leads the target, no leader transfer or merge is running, the
+    /// keys are in its range, and the size and queue limits hold.
     fn check_proposal(&self, request: &ProposeRequest) -> Result<(), RegionError> {
         self.check_target(&request.target)?;
         if self.node.raft.lead_transferee.is_some() {
@@ -458,6 +471,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Checks that this replica leads the region in the term and epoch that the caller expects, and is not being merged.
     fn check_target(&self, target: &Target) -> Result<(), RegionError> {
         if !self.is_leader() || target.term.is_some_and(|term| term != self.term()) {
             return Err(self.not_leader());
@@ -557,6 +571,7 @@ impl Replica {
             self.proposals.on_applied(outcome, &mut out.replies);
         }
 
+        // Tell raft-rs, release the reads that waited for this index, and evict applied entries from a full cache.
         self.node.advance_apply_to(position.index.0);
         self.reads.on_applied(self.applied.index, &mut out.replies);
         self.node.mut_store().shrink_cache(position.index);
@@ -600,6 +615,8 @@ impl Replica {
             return;
         }
 
+        // Requests that need the leadership fail. Proposals already in the log may still commit, so they get one
+        // election timeout to learn their outcome.
         if was_leader {
             info!(
                 region = self.region.id.0,
@@ -649,6 +666,7 @@ impl Replica {
             self.node.read_index(context);
         }
 
+        // Nothing may be sent, written or applied while a received snapshot is being installed.
         if self.waits_for_snapshot(out) {
             return;
         }
@@ -662,6 +680,7 @@ impl Replica {
         self.request_snapshot_build(out);
     }
 
+    /// Passes all queued proposals to raft-rs, batched into log entries. Those that raft-rs refuses fail with NotLeader.
     fn propose_waiting(&mut self, out: &mut Outbox) {
         while self.proposals.has_waiting() {
             let Some(mut batch) = self.proposals.take_batch(self.term()) else { return };
@@ -723,16 +742,17 @@ impl Replica {
             debug_assert!(last.index <= self.node.raft.raft_log.persisted, "only entries on disk are applied");
             self.pending_writes.applying_index = LogIndex(last.index);
         }
+        // A CommitMerge entry, and all after it, must wait until the merge's source has caught up on this store.
         let committed = self.defer_commit_merge(committed, out);
         out.queue_apply(&self.region, committed);
 
         // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
         // entries of that write.
-        let waits_for_log =
-            ready.must_sync() || self.pending_writes.held_ready_number > self.pending_writes.persisted_ready_number;
+        let waits_for_log = ready.must_sync()
+            || self.pending_writes.last_ready_awaiting_log_write > self.pending_writes.persisted_ready_number;
         self.node.advance_append_async(ready);
         if waits_for_log {
-            self.pending_writes.held_ready_number = number;
+            self.pending_writes.last_ready_awaiting_log_write = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
             debug_assert!(
@@ -762,6 +782,7 @@ impl Replica {
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
         storage.append(&entries);
 
+        // Note the `Ready` that changes the term or vote, because no message may be sent until it is on disk.
         if let Some(hard_state) = ready.hs() {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
@@ -804,6 +825,7 @@ impl Replica {
             MessageType::MsgHeartbeat => {
                 // The response echoes the send time, from which the lease then counts.
                 message.context = lease::prepend_send_time(now, &message.context);
+                // Followers also learn how far they may truncate their log, and that the last merge entry is committed.
                 truncatable_index = self.truncatable_index().0;
                 last_merge = self.last_commit_merge_position();
             }
@@ -836,11 +858,14 @@ impl Replica {
         Some((to.store, envelope))
     }
 
+    /// Drops the start of the Raft log, if enough of it is durably applied and no longer kept for any peer.
     fn truncate_log(&mut self, out: &mut Outbox) {
+        // The leader decides how far the log may be truncated. Followers learn that from its heartbeats.
         if self.is_leader() {
             self.truncation.set_truncatable_index(self.truncatable_index());
         }
 
+        // `planted_end` is `None`, unless a test injects the bug of truncating entries that are not durably applied.
         let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
         let last = self.node.store().last().index;
         let Some(index) = self.truncation.due_index(last, planted_end) else { return };
@@ -882,6 +907,7 @@ impl Replica {
     /// Returns the replica's state for publishing to readers and PD.
     pub(crate) fn observation(&self, now: Instant) -> ReplicaObservation {
         let raft = &self.node.raft;
+        // Readers may use the lease only once the leader has applied all earlier terms, and not during a merge.
         let serves = self.has_applied_current_term() && !self.refuses_reads();
         let lease_until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
 

@@ -141,31 +141,38 @@ impl Proposals {
     }
 
     /// Handles the loss of leadership: queued proposals fail with `error`. Those already in the log may still commit,
-    /// so they wait up to `doubt_ticks` for their outcome.
-    pub(super) fn on_leadership_lost(&mut self, error: &RegionError, doubt_ticks: u32, replies: &mut Replies) {
+    /// so they wait up to `outcome_timeout_ticks` for their outcome.
+    pub(super) fn on_leadership_lost(
+        &mut self,
+        error: &RegionError,
+        outcome_timeout_ticks: u32,
+        replies: &mut Replies,
+    ) {
         for waiting in self.waiting.drain(..) {
             self.bytes -= waiting.bytes;
             self.count -= 1;
             answer(replies, waiting.ticket, Err(error.clone().into()));
         }
 
-        self.in_doubt_entries.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
+        self.in_doubt_entries.extend(self.in_flight.drain(..).map(|entry| (outcome_timeout_ticks, entry)));
     }
 
     /// Fails all pending proposals, because the replica is being removed. Those not yet in the log fail with `error`.
     /// Those in the log may still commit, so they fail with an unknown outcome.
     pub(super) fn fail_on_removal(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
-        self.on_leadership_lost(error, 0, replies);
+        let outcome_timeout_ticks = 0;
+        self.on_leadership_lost(error, outcome_timeout_ticks, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt_entries) {
-            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(unknown_reason.into())), replies);
+            self.answer_entry_proposals(entry, |_| Err(ProposeError::Unknown(unknown_reason.into())), replies);
         }
     }
 
     /// Fails all unanswered proposals with `error`. The caller knows that none of them was or will be applied.
     pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
-        self.on_leadership_lost(error, 0, replies);
+        let outcome_timeout_ticks = 0;
+        self.on_leadership_lost(error, outcome_timeout_ticks, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt_entries) {
-            self.answer_proposal(entry, |_| Err(error.clone().into()), replies);
+            self.answer_entry_proposals(entry, |_| Err(error.clone().into()), replies);
         }
     }
 
@@ -179,7 +186,7 @@ impl Proposals {
         for (_, entry) in self.in_doubt_entries.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
             let Position { index, term } = entry.position;
             let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
-            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
+            self.answer_entry_proposals(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
         }
     }
 
@@ -187,6 +194,8 @@ impl Proposals {
     /// leader's entry took that index, they fail.
     pub(super) fn on_applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
         let index = outcome.position.index;
+        // Several entries may have been proposed at this index: in earlier leaderships (in doubt), and in the current
+        // one.
         let mut decided_entries: Vec<InFlightEntry> = self
             .in_doubt_entries
             .extract_if(.., |(_, entry)| entry.position.index == index)
@@ -203,16 +212,21 @@ impl Proposals {
         for entry in decided_entries {
             if entry.position.term == outcome.position.term {
                 assert_eq!(entry.tickets.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
-                self.answer_proposal(entry, |i| outcome.proposals[i].clone().map_err(ProposeError::from), replies);
+                self.answer_entry_proposals(
+                    entry,
+                    |i| outcome.proposals[i].clone().map_err(ProposeError::from),
+                    replies,
+                );
             } else {
                 // Another leader's entry was committed at this index, so the entry that this replica proposed never
                 // will be.
-                self.answer_proposal(entry, |_| Err(RegionError::stale_command().into()), replies);
+                self.answer_entry_proposals(entry, |_| Err(RegionError::stale_command().into()), replies);
             }
         }
     }
 
-    fn answer_proposal(
+    /// Answers every proposal of a log entry, the i-th with `result(i)`, and releases their share of the queue limits.
+    fn answer_entry_proposals(
         &mut self,
         entry: InFlightEntry,
         result: impl Fn(usize) -> Result<(), ProposeError>,

@@ -18,7 +18,7 @@ impl Replica {
 
     /// Returns whether the acknowledgement of log `index` by the peer `from` helps to commit it, that is, whether
     /// `index` had no quorum yet.
-    pub(super) fn needs_acknowledgement(&self, from: Peer, index: u64) -> bool {
+    pub(super) fn is_ack_needed_for_quorum(&self, from: Peer, index: u64) -> bool {
         let (others, needed) = self.voters_progress();
         self.is_leader()
             && from.role == PeerRole::Voter

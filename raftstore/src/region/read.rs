@@ -23,7 +23,7 @@ struct ReadIndexBatch {
 #[derive(Default)]
 pub(super) struct ReadIndexQueue {
     waiting: Vec<RequestId>,
-    waiting_ticks: u32,
+    queued_reads_ticks_left: u32,
     in_flight: VecDeque<ReadIndexBatch>,
     last_id: u64,
 }
@@ -37,7 +37,7 @@ impl ReadIndexQueue {
     /// queued.
     pub(super) fn push(&mut self, ticket: RequestId, limit_ticks: u32) {
         if self.waiting.is_empty() {
-            self.waiting_ticks = limit_ticks;
+            self.queued_reads_ticks_left = limit_ticks;
         }
         self.waiting.push(ticket);
     }
@@ -91,9 +91,10 @@ impl ReadIndexQueue {
 
     /// Counts down the reads' timeouts, and fails the expired ones with `error`.
     pub(super) fn tick(&mut self, error: &RegionError, replies: &mut Replies) {
+        // The reads that are not part of a ReadIndex request yet share one timeout.
         if !self.waiting.is_empty() {
-            self.waiting_ticks = self.waiting_ticks.saturating_sub(1);
-            if self.waiting_ticks == 0 {
+            self.queued_reads_ticks_left = self.queued_reads_ticks_left.saturating_sub(1);
+            if self.queued_reads_ticks_left == 0 {
                 answer(replies, std::mem::take(&mut self.waiting), &Err(error.clone()));
             }
         }

@@ -34,8 +34,8 @@ pub struct ResolvedTsMark {
 /// for which it has yet to apply enough of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResolvedTsState {
-    readable_mark: Option<ResolvedTsMark>,
-    pending_mark: Option<ResolvedTsMark>,
+    readable_resolved_ts: Option<ResolvedTsMark>,
+    unapplied_resolved_ts: Option<ResolvedTsMark>,
 }
 
 impl ResolvedTsState {
@@ -45,13 +45,13 @@ impl ResolvedTsState {
 
         let is_newer_than =
             |other: &ResolvedTsMark| mark.epoch > other.epoch || (mark.epoch == other.epoch && mark.ts > other.ts);
-        if !self.readable_mark.as_ref().is_none_or(is_newer_than) {
+        if !self.readable_resolved_ts.as_ref().is_none_or(is_newer_than) {
             return;
         }
 
         // Within an epoch the pending mark stays, or a replica that always lags would never reach any mark.
-        if self.pending_mark.as_ref().is_none_or(|pending| mark.epoch > pending.epoch) {
-            self.pending_mark = Some(mark);
+        if self.unapplied_resolved_ts.as_ref().is_none_or(|pending| mark.epoch > pending.epoch) {
+            self.unapplied_resolved_ts = Some(mark);
         }
         self.advance(applied);
     }
@@ -59,18 +59,18 @@ impl ResolvedTsState {
     /// Returns the timestamp up to which a replica with this epoch and applied index can be read.
     pub fn readable(&mut self, epoch: Epoch, applied: LogIndex) -> Option<Timestamp> {
         self.advance(applied);
-        self.readable_mark.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
+        self.readable_resolved_ts.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
     /// Returns the newest recorded resolved timestamp, even if the replica has not caught up enough to serve reads at
     /// it.
     pub fn latest(&self) -> Option<Timestamp> {
-        self.pending_mark.or(self.readable_mark).map(|mark| mark.ts)
+        self.unapplied_resolved_ts.or(self.readable_resolved_ts).map(|mark| mark.ts)
     }
 
     fn advance(&mut self, applied: LogIndex) {
-        if let Some(mark) = self.pending_mark.take_if(|mark| mark.index <= applied) {
-            self.readable_mark = Some(mark);
+        if let Some(mark) = self.unapplied_resolved_ts.take_if(|mark| mark.index <= applied) {
+            self.readable_resolved_ts = Some(mark);
         }
     }
 }

@@ -104,7 +104,7 @@ pub(crate) struct ReplicaToDestroy {
 /// A replica's outgoing and incoming snapshot.
 pub(super) struct ReplicaSnapshots {
     region: RegionId,
-    linger_ticks: u32,
+    retention_ticks: u32,
     retained: Option<RetainedSnapshot>,
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
@@ -112,8 +112,8 @@ pub(super) struct ReplicaSnapshots {
 }
 
 impl ReplicaSnapshots {
-    pub(super) fn new(region: RegionId, linger_ticks: u32) -> Self {
-        ReplicaSnapshots { region, linger_ticks, retained: None, incoming: None, installed_count: 0 }
+    pub(super) fn new(region: RegionId, retention_ticks: u32) -> Self {
+        ReplicaSnapshots { region, retention_ticks, retained: None, incoming: None, installed_count: 0 }
     }
 
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
@@ -135,7 +135,7 @@ impl ReplicaSnapshots {
             is_offered_to_raft: false,
             is_outdated: false,
             receiving_peers: BTreeSet::new(),
-            ticks_left: self.linger_ticks,
+            ticks_left: self.retention_ticks,
         };
         self.retained = batch.request_build(self.region).map(new_retained);
         replaces_older
@@ -160,14 +160,16 @@ impl ReplicaSnapshots {
             (Some(retained), Some(index)) if retained.id == id && !retained.is_outdated => {
                 retained.keep_log_from = index;
                 retained.is_offered_to_raft = true;
-                retained.ticks_left = self.linger_ticks;
+                retained.ticks_left = self.retention_ticks;
                 true
             }
+            // The build failed, or the region's range changed meanwhile, so the snapshot is useless.
             (Some(retained), _) if retained.id == id => {
                 batch.discard(id);
                 self.retained = None;
                 false
             }
+            // A late result for a snapshot that was already discarded.
             _ => false,
         }
     }
@@ -194,7 +196,7 @@ impl ReplicaSnapshots {
     pub(super) fn on_transfer_finished(&mut self, id: SnapshotId, peer: PeerId) {
         if let Some(retained) = self.retained.as_mut().filter(|retained| retained.id == id) {
             retained.receiving_peers.remove(&peer);
-            retained.ticks_left = self.linger_ticks;
+            retained.ticks_left = self.retention_ticks;
         }
     }
 

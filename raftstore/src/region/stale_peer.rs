@@ -84,6 +84,7 @@ impl Replica {
             return Err(message::DropReason("its sender is no peer"));
         }
 
+        // Remember the sender's store, so that responses can be addressed to it.
         self.unknown_peers.remember(from);
         Ok(from)
     }
@@ -91,6 +92,7 @@ impl Replica {
     /// Tells a removed peer of its removal when it requests votes or asks whether it is still a member. Returns whether
     /// the message is fully handled.
     pub(crate) fn notify_stale_peer(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
+        // `envelope.asks` marks the question "am I still a member?". It carries no Raft message, so it ends here.
         let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
         let is_sender_behind = match epoch.conf_ver {
             // An uninitialised sender may be a new peer. Only a leader that is up to date knows that it is not.
@@ -138,7 +140,7 @@ impl Replica {
 
     /// Asks the known peers whether this replica is still a member, after a long time without a leader. Call it every
     /// tick.
-    pub(super) fn check_stale_state(&mut self, out: &mut Outbox) {
+    pub(super) fn ask_peers_if_still_member(&mut self, out: &mut Outbox) {
         let raft = &self.node.raft;
         let is_timer_fresh = raft.election_elapsed < self.config.election_ticks as usize;
         let hears_leader = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && is_timer_fresh;

@@ -24,7 +24,7 @@ use crate::{config::LogBounds, log::Position};
 pub(super) const CATCH_UP_LIMIT_FACTOR: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
 /// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
-const SIZE_SAMPLES: u64 = 64;
+const SIZE_SAMPLES_PER_FULL_LOG: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
@@ -84,8 +84,10 @@ impl Truncation {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
 
+        // Each time the log has grown by a fixed number of bytes, note the index, so that sizes can be mapped to
+        // indexes.
         let last_sample = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
-        if self.size.total - last_sample >= self.bounds.bytes / SIZE_SAMPLES {
+        if self.size.total - last_sample >= self.bounds.bytes / SIZE_SAMPLES_PER_FULL_LOG {
             self.size.samples.push_back((LogIndex(last.index), self.size.total));
         }
     }
@@ -113,6 +115,7 @@ impl Truncation {
         let safe_end = self.truncatable_index.min(self.synced_index).min(last);
         let end = planted_end.unwrap_or(safe_end);
 
+        // A truncation costs a log write, so it must free many entries, or the bytes up to a size sample.
         let entries_at_least = if planted_end.is_some() { 1 } else { self.bounds.cut_entries };
         let frees_entries = end.0 >= self.truncated.0 + entries_at_least;
         let frees_bytes = self.size.samples.front().is_some_and(|(index, _)| *index <= end);

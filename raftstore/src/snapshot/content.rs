@@ -46,6 +46,7 @@ pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> w
     }
 }
 
+/// Decodes a snapshot's region, merge state and list of files. Fails on an unknown format or an invalid file list.
 pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, MergeState, Vec<Part>), String> {
     if content.format != FORMAT_VERSION {
         return Err(format!("it has format {}, this version knows {FORMAT_VERSION}", content.format));

@@ -81,6 +81,7 @@ impl SnapshotDriver {
             SnapshotTask::Discard(id) => drop(self.generated.lock().remove(&id)),
             SnapshotTask::Refuse(folder) => remove(&*self.engine, &folder),
             SnapshotTask::Take(task) => {
+                // True only if a test injects the bug of installing without the marker for crash recovery.
                 let unmarked = self.handle.config().has_planted_bug(Planted::UnmarkedSnapshot);
                 return Some(SnapshotInstaller::new(self.engine.clone(), self.log.clone(), *task, unmarked));
             }
@@ -120,10 +121,12 @@ impl SnapshotDriver {
             return Some(generated);
         };
         error!(region = id.region.0, %error, "the files of an outgoing snapshot are damaged");
+        // Report the build as failed after all, so that the replica discards the snapshot.
         self.handle.complete(Event::SnapshotMade(id, Err(error.to_string())));
         None
     }
 
+    /// Builds the files of a region's snapshot, and keeps them under `id` for sending. Returns the snapshot's metadata.
     fn build(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
         let exported = match self.export(id.region, &format!("made-{}-{}", id.region.0, id.number)) {
             Ok(exported) => exported,
@@ -141,6 +144,7 @@ impl SnapshotDriver {
         Ok(content)
     }
 
+    /// Writes the region's data to files in `folder`. Data and metadata come from one engine snapshot, so they match.
     fn export(&self, region: RegionId, folder: &str) -> Result<GeneratedSnapshot, String> {
         let snapshot = self.engine.snapshot();
         let (region, position, merges) = install::read_region_state(&*snapshot, region)?;

@@ -55,6 +55,7 @@ impl SnapshotReceiver {
 
     /// Checks the next block and writes it to disk. An error ends the transfer.
     pub fn block(&mut self, block: &wire::SnapshotBlock) -> Result<(), String> {
+        // The snapshot's files (parts) arrive one after another, each as consecutive blocks.
         let part = self.content.parts.get(self.part).ok_or("there are more blocks than parts")?;
         let end = self.offset + block.data.len() as u64;
         let is_next_block = block.part as usize == self.part && block.offset == self.offset;

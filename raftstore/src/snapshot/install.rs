@@ -79,6 +79,7 @@ impl From<InstallError> for BootError {
     }
 }
 
+/// Encodes the marker record, which holds all that is needed to resume the installation after a crash.
 fn encode_marker(task: &InstallTask) -> Bytes {
     let SnapshotMeta { position, region, merges, parts } = &task.content;
     let marker = wire::SnapshotMarker {
@@ -117,6 +118,7 @@ fn decode_merged_away(source: wire::MergedAway) -> MergedSource {
     }
 }
 
+/// Decodes the marker record of an interrupted snapshot installation into the task that resumes it.
 fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     let corrupt = |reason: String| EngineError::Corrupt(format!("snapshot marker: {reason}"));
     let Some((&keys::FORMAT_VERSION, body)) = value.split_first() else {
@@ -170,6 +172,7 @@ impl SnapshotInstaller {
     pub fn step(&mut self) -> Result<bool, InstallError> {
         let region = self.region();
         self.next = match self.next {
+            // Once the marker is durable, startup finishes the installation after a crash.
             InstallStep::Mark => {
                 let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(region), encode_marker(&self.task));
                 self.write(vec![marker])?;
@@ -215,6 +218,7 @@ impl SnapshotInstaller {
         Ok(())
     }
 
+    /// Durably replaces the region's Raft log by an empty one that continues after the snapshot.
     fn reset_log(&self) -> Result<(), LogError> {
         let position = self.task.content.position;
         let hard_state = HardState { commit: position.index.0, ..self.task.hard_state.clone() };
@@ -224,9 +228,12 @@ impl SnapshotInstaller {
             hard_state: Some(hard_state),
             ..RegionLog::default()
         };
-        self.log.write(LogBatch { regions: vec![(self.region(), change)] }, true)
+        let sync = true;
+        self.log.write(LogBatch { regions: vec![(self.region(), change)] }, sync)
     }
 
+    /// Completes the installation in one synced batch: writes the region's metadata and applied index, deletes the
+    /// crash recovery marker, and leaves tombstones for the local replicas of regions that were merged into this one.
     fn write_region_state(&self) -> Result<(), EngineError> {
         let SnapshotMeta { position, region, merges, .. } = &self.task.content;
         let apply = ApplyState { applied: *position, commit: position.index };
@@ -253,6 +260,7 @@ impl SnapshotInstaller {
 
 /// Finishes interrupted installations and deletes all other snapshot folders. Runs at startup, before replicas load.
 pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Result<(), BootError> {
+    // Each installation writes a marker record first and deletes it last, so a marker means an interrupted one.
     let snapshot = engine.snapshot();
     let (first, end) = keys::snapshot_keys();
     let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
@@ -267,10 +275,9 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
             EngineError::Corrupt(format!("the snapshot of region {} is lost: {error}", region.id.0))
         })?;
 
-        let mut installer = SnapshotInstaller {
-            next: InstallStep::Cut,
-            ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false)
-        };
+        // The marker is on disk already, so resume with the step after it.
+        let mut installer =
+            SnapshotInstaller { engine: engine.clone(), log: log.clone(), task, next: InstallStep::Cut };
         while !installer.step()? {}
         has_marker = cursor.next()?;
     }

@@ -11,7 +11,7 @@ use crate::engine::{EngineError, part_name};
 const BLOCK_BYTES: usize = 256 << 10;
 /// The rate limit of one transfer. It sends a 64 MiB region in a second, and leaves half of a gigabit link to
 /// foreground traffic.
-const BYTES_PER_SECOND: u64 = 64 << 20;
+const MAX_TRANSFER_BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// The result of a transfer, with the reason if it failed.
 pub type Outcome = Result<(), String>;
@@ -110,7 +110,7 @@ impl OutgoingSnapshot {
 }
 
 fn transfer_time(bytes: u64) -> Duration {
-    Duration::from_micros(bytes.saturating_mul(1_000_000) / BYTES_PER_SECOND)
+    Duration::from_micros(bytes.saturating_mul(1_000_000) / MAX_TRANSFER_BYTES_PER_SECOND)
 }
 
 impl Drop for OutgoingSnapshot {
