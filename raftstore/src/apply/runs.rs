@@ -21,7 +21,7 @@ impl ApplyBatch<'_> {
         }
     }
 
-    /// Cuts each run that crosses one of the sorted `bounds` into runs that do not. A run is one record for the locks of
+    /// Cuts each run that crosses one of the sorted `bounds` at that bound. A run is one record for the locks of
     /// many keys, and is stored under the last of them.
     pub(super) fn cut_runs(&mut self, bounds: &[Bytes]) -> Result<(), EngineError> {
         // The candidates are the runs in the engine that may cross a bound, and those that this batch has written.

@@ -149,7 +149,7 @@ impl AdminChanges {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
 
-        // Stepping down is what a leader transfer aims at. It now waits up to `outcome_timeout_ticks` to learn the new leader.
+        // A leader transfer aims at stepping down. It now waits `outcome_timeout_ticks` to learn the new leader.
         if let Some(leader_transfer) = &mut self.leader_transfer {
             leader_transfer.stage = Stage::Resigned;
             leader_transfer.ticks_left = outcome_timeout_ticks;
@@ -458,7 +458,7 @@ impl Replica {
         }
     }
 
-    /// Updates the replica's metadata and merge state after a merge entry is applied. `Prepared` and `RolledBack` happen
+    /// Updates the replica's metadata and merge state for an applied merge entry. `Prepared` and `RolledBack` happen
     /// in the merge's source, `Absorbed` (committed) and `Abandoned` in its target.
     fn on_merge_step_applied(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
         let mut record = self.changes.merge_progress.record.clone();

@@ -246,7 +246,7 @@ impl Replica {
         self.has_prepared_merge() && !self.config.has_planted_bug(Planted::MergeSourceStillRead)
     }
 
-    /// Validates a merge of this region into its neighbour `into`, and starts it. `local_target` is that neighbour as its
+    /// Validates and starts a merge of this region into its neighbour `into`. `local_target` is that neighbour as its
     /// replica on this store knows it. The request `ticket` is answered when the merge commits or fails.
     pub(super) fn begin_merge(
         &mut self,

@@ -323,7 +323,7 @@ impl Replica {
         self.handle_role_change(now, out);
     }
 
-    /// Validates a Raft message, updates the hibernation state, and passes the message to raft-rs. Fails with the reason
+    /// Validates a Raft message, updates the hibernation state, and passes it on to raft-rs. Fails with the reason
     /// if the message is dropped as invalid.
     fn try_receive(
         &mut self,
@@ -443,7 +443,7 @@ impl Replica {
         self.proposals.push(request.ticket, proposal, request.bytes);
     }
 
-    /// Checks that this replica can accept a write now: it leads the target, no leader transfer or merge is running, the
+    /// Checks that this replica can accept a write: it leads the target, no leader transfer or merge is running, the
     /// keys are in its range, and the size and queue limits hold.
     fn check_proposal(&self, request: &ProposeRequest) -> Result<(), RegionError> {
         self.check_target(&request.target)?;
@@ -471,7 +471,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks that this replica leads the region in the term and epoch that the caller expects, and is not being merged.
+    /// Checks that this replica leads the region in the expected term and epoch, and is not being merged.
     fn check_target(&self, target: &Target) -> Result<(), RegionError> {
         if !self.is_leader() || target.term.is_some_and(|term| term != self.term()) {
             return Err(self.not_leader());
@@ -680,7 +680,7 @@ impl Replica {
         self.request_snapshot_build(out);
     }
 
-    /// Passes all queued proposals to raft-rs, batched into log entries. Those that raft-rs refuses fail with NotLeader.
+    /// Passes all queued proposals to raft-rs, batched into log entries. Those it refuses fail with NotLeader.
     fn propose_waiting(&mut self, out: &mut Outbox) {
         while self.proposals.has_waiting() {
             let Some(mut batch) = self.proposals.take_batch(self.term()) else { return };
