@@ -38,7 +38,7 @@ pub(crate) struct Backoff {
 
 /// The timeout of a request's first attempt. It is short, so that the client soon turns from a hung leader to the new
 /// one. A store that is merely slow gets a longer timeout on the next attempt.
-const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of an attempt that follows `unanswered_attempts` others.
 pub(crate) fn attempt_timeout_after(unanswered_attempts: u32) -> Duration {
@@ -51,6 +51,7 @@ pub(crate) const LARGE_WRITE_KEYS: usize = 512;
 /// Returns the timeout for a write of `keys` keys. Retrying a large write early only adds to the load that made it
 /// slow.
 pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
+    // A large write starts with the timeout of a third attempt, four times that of a first one.
     if keys >= LARGE_WRITE_KEYS { usual.max(attempt_timeout_after(2)) } else { usual }
 }
 

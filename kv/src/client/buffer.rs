@@ -144,6 +144,8 @@ enum RowRemoval {
 }
 
 impl BufferedWrite {
+    /// Returns the write's `Mutation::seen_ts`: a placeholder for the timestamp of its conflict check, or zero for the
+    /// transaction's default.
     fn seen_ts(&self) -> u64 {
         if self.is_covered { COVERED_SEEN_TS } else { 0 }
     }
@@ -159,6 +161,7 @@ impl BufferedWrite {
     /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
     fn move_history_after(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
+        // A row that is written over a delete is a new row. Waiters must still learn that the old one was deleted.
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
         let move_history = RowMoveHistory {
             removal: self.row_removal().or(replaced),
@@ -215,7 +218,7 @@ pub(crate) struct Buffer {
 impl Buffer {
     /// Creates a savepoint. While it is held, overwritten values stay in memory.
     pub(crate) fn savepoint(&mut self) -> BufferPosition {
-        self.forget_undo();
+        self.discard_undo_log_if_unused();
         BufferPosition { undo: self.undo_offset + self.undo.len(), mark: self.savepoints.create_mark_with(&self.marks) }
     }
 
@@ -276,13 +279,14 @@ impl Buffer {
             self.bytes -= undone_write.map_or(0, |undone_write| key_bytes + undone_write.bytes());
         }
 
+        // Key changes and change feed entries from after the savepoint go too. Later writes get a new generation.
         self.pending_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
         self.histories.roll_back_to(savepoint.mark.generation());
         self.marks.advance();
     }
 
     /// Discards the undo log if no savepoint is held.
-    fn forget_undo(&mut self) {
+    fn discard_undo_log_if_unused(&mut self) {
         if !self.undo.is_empty() && self.savepoints.is_empty() {
             self.undo_offset += self.undo.len();
             self.undo.clear();
@@ -310,7 +314,7 @@ impl Buffer {
     /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
     /// commit). This buffer is left empty, and continues the numbering of its writes.
     pub(crate) fn take_for_spill(&mut self) -> Buffer {
-        self.forget_undo();
+        self.discard_undo_log_if_unused();
         let empty_buffer = Buffer {
             undo_offset: self.undo_offset + self.undo.len(),
             marks: self.marks.clone(),
@@ -369,23 +373,30 @@ impl Buffer {
         matches!(self.get_write(key), Some(Write::Insert(_) | Write::Undone))
     }
 
+    /// Sets `key` to `value`. A key that this transaction has inserted stays an insert, so that the commit still checks
+    /// it for a duplicate.
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.set(key, false, |old| match old {
+        let is_covered = false;
+        self.set(key, is_covered, |old| match old {
             Some(Write::Insert(_) | Write::Undone) => Some(Write::Insert(value)),
             _ => Some(Write::Put(value)),
         })
     }
 
+    /// Sets a key that must have no value. Fails with [`Error::AlreadyExists`] if the buffer has one.
     pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.set(key, false, |old| match old {
+        let is_covered = false;
+        self.set(key, is_covered, |old| match old {
             Some(Write::Put(_) | Write::Insert(_)) => None,
             Some(Write::Delete) => Some(Write::Put(value)),
             Some(Write::Undone | Write::Lock) | None => Some(Write::Insert(value)),
         })
     }
 
+    /// Deletes `key`. If this transaction has inserted it, that only takes the insert back.
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
-        self.set(key, false, |old| match old {
+        let is_covered = false;
+        self.set(key, is_covered, |old| match old {
             Some(Write::Insert(_) | Write::Undone) => Some(Write::Undone),
             _ => Some(Write::Delete),
         })
@@ -394,7 +405,8 @@ impl Buffer {
     /// Sets or removes a key that relies on another key's conflict check, as an index entry relies on its row's. See
     /// `Txn::put_covered`.
     pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
-        self.set(key, true, |_| Some(value.map_or(Write::Delete, Write::Put)))
+        let is_covered = true;
+        self.set(key, is_covered, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
 
     pub(crate) fn has_covered(&self) -> bool {
@@ -432,7 +444,8 @@ impl Buffer {
         if self.writes.contains_key(&key) {
             return Ok(());
         }
-        self.set(key, false, |_| Some(Write::Lock))
+        let is_covered = false;
+        self.set(key, is_covered, |_| Some(Write::Lock))
     }
 
     fn get_write(&self, key: &[u8]) -> Option<&Write> {
@@ -498,7 +511,7 @@ impl Buffer {
                 self.undo_bytes += undo_bytes(&key, old.as_ref());
                 self.undo.push_back((key, old));
             }
-            None => self.forget_undo(),
+            None => self.discard_undo_log_if_unused(),
         }
         Ok(())
     }

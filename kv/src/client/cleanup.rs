@@ -140,8 +140,9 @@ impl Client {
         let request = &scan.request;
         let body =
             |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..request.clone() });
+        let reverse = false;
         let (part, reply) =
-            self.call_clipped(&scan.remaining_range, false, ReadSource::Leader, self.deadline(), body).await?;
+            self.call_clipped(&scan.remaining_range, reverse, ReadSource::Leader, self.deadline(), body).await?;
         let Some(kv_response::Body::FindLocks(response)) = reply.response.body else {
             return Err(wrong_answer("find locks"));
         };
@@ -161,6 +162,8 @@ impl Client {
             return Ok(Some(if response.resume_key.is_empty() { part.end } else { response.resume_key }));
         }
 
+        // A prepared transaction may wait long for its coordinator. A scan for garbage collection (one with a safe
+        // point) does not wait with it, but forces it to commit above the safe point, and then ignores its locks.
         let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
             if safe_point != Timestamp::ZERO && self.push_if_prepared(lock, safe_point, self.deadline()).await? {
@@ -181,8 +184,10 @@ impl Client {
             let mut rest = range.clone();
             let body =
                 |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });
+            let reverse = false;
             loop {
-                let delete = async { self.call_clipped(&rest, false, ReadSource::Leader, self.deadline(), body).await };
+                let delete =
+                    async { self.call_clipped(&rest, reverse, ReadSource::Leader, self.deadline(), body).await };
                 match job.batch(delete).await {
                     Ok((part, _)) if hibernated_regions::is_at_or_past_end(&part.end, range) => return,
                     Ok((part, _)) => rest.start = part.end,

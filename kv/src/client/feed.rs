@@ -21,7 +21,7 @@ use raftstore::Instant;
 use super::{
     Client,
     active_timestamps::TimestampGuard,
-    backoff::{Backoff, attempt_timeout_after},
+    backoff::{Backoff, FIRST_ATTEMPT_TIMEOUT},
     locks::resolver::{RESOLVE_BATCH_LOCKS, TxnOutcome},
     read::{unexpected_key_error, wrong_answer},
     route::Deadline,
@@ -41,7 +41,7 @@ const STORE_LIST_MAX_AGE: Duration = Duration::from_secs(2);
 /// new leaders once the first has.
 const REBROADCAST_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of blocking transactions that one round asks about.
-const MAX_TRANSACTIONS: usize = 32;
+const MAX_BLOCKING_TXNS_PER_ROUND: usize = 32;
 /// Maximum number of regions in which one round resolves the locks of a transaction.
 const MAX_RESOLVED_REGIONS: usize = 4;
 
@@ -99,7 +99,7 @@ impl Client {
         request: FeedRequest,
     ) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
         let header =
-            RequestHeader { deadline_ms: attempt_timeout_after(0).as_millis() as u64, ..RequestHeader::default() };
+            RequestHeader { deadline_ms: FIRST_ATTEMPT_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
         let rpc = self.inner.rpc.clone();
         let body = Some(Body::Feed(request));
         Box::pin(async move {
@@ -180,12 +180,15 @@ impl ChangeScan {
 }
 
 impl FeedStep {
+    /// Reads more changes, from all stores or from one region, and deals with the locks that block the rest. Pauses if
+    /// that brings no progress.
     async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
         self.has_advanced = false;
         self.check_until_not_in_future().await?;
 
         let now = self.client.inner.clock.now();
         let mut round = Round::default();
+        // Once the stores have no more to give, the remaining keys are read region by region for a while.
         let broadcasts = self
             .stores_exhausted_at
             .is_none_or(|stores_exhausted_at| now.since(stores_exhausted_at) >= REBROADCAST_INTERVAL);
@@ -207,6 +210,7 @@ impl FeedStep {
         self.has_advanced = round.has_advanced;
         if round.has_advanced {
             self.backoff = Backoff::LOCK;
+        // Nothing has moved, so wait. After a broadcast without locks, the next round asks a region at once instead.
         } else if !is_cleared && (!broadcasts || !round.locks.is_empty()) {
             let owner = round.locks.keys().next().copied().unwrap_or_default();
             let reason = format!("the change feed waits for the locks of transaction {owner}");
@@ -238,12 +242,13 @@ impl FeedStep {
         calls.extend(stores.into_iter().map(|store| self.client.request_store_feed(store, request.clone())));
 
         let mut unanswered = self.query.ranges.clone();
+        // A store's pages count only once its leadership of their region is confirmed.
         let mut leaders = LeadershipCheck::default();
         while !unanswered.is_empty()
             && let Some(answer) = calls.next().await
         {
             let Some((store, response)) = answer else { continue };
-            for page in leaders.add_response(store, check_response(response)?) {
+            for page in leaders.add_response(store, fail_on_key_error(response)?) {
                 unanswered.remove(&KeyRange::from(page.range.clone().unwrap_or_default()));
                 round.accept(page, &mut self.query.ranges);
             }
@@ -265,7 +270,7 @@ impl FeedStep {
             return Err(wrong_answer("change feed"));
         };
 
-        for page in check_response(response)?.pages {
+        for page in fail_on_key_error(response)?.pages {
             round.accept(page, &mut self.query.ranges);
         }
         Ok(())
@@ -276,7 +281,7 @@ impl FeedStep {
     async fn resolve_blocking_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
         let until = self.query.until;
         let mut requests = Vec::new();
-        for locks in round.locks.values().take(MAX_TRANSACTIONS) {
+        for locks in round.locks.values().take(MAX_BLOCKING_TXNS_PER_ROUND) {
             requests.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
         }
         let outcomes = try_join_all(requests).await?;
@@ -297,7 +302,7 @@ impl FeedStep {
     }
 }
 
-fn check_response(mut response: FeedResponse) -> Result<FeedResponse, Error> {
+fn fail_on_key_error(mut response: FeedResponse) -> Result<FeedResponse, Error> {
     match response.error.take() {
         Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
         None => Ok(response),

@@ -31,7 +31,8 @@ impl Txn {
     /// [`Client::load`]. From then on it reads only from leaders: a follower may already serve `ts` without the rows.
     pub async fn load_at(&self, ts: Timestamp, run: SortedRun) -> Result<(), Error> {
         self.inner.state.lock().has_bulk_loaded = true;
-        self.inner.client.load(ts, run, false).await
+        let distinct = false;
+        self.inner.client.load(ts, run, distinct).await
     }
 }
 
@@ -138,6 +139,7 @@ impl Client {
     ) -> Result<(), Error> {
         let nearest = Some(Box::new(NearestSearch { index, ..NearestSearch::default() }));
         let scan = ScanRequest { range: Some((&range).into()), nearest, ..ScanRequest::default() };
+        // A search for no entries starts the build. Its row count is above zero while the graph is not ready.
         while self.scan_on_store(store, region, scan.clone()).await?.rows > 0 {
             self.inner.clock.sleep(GRAPH_POLL_INTERVAL).await;
         }
@@ -197,6 +199,7 @@ impl Client {
             // Scale the timeout with the size: a retry would build and replicate the file again.
             let timeout = backoff.attempt_timeout() * (1 + (region_rows.bytes().len() >> 21) as u32);
             let attempt = self.send_once(&route, Body::Load(request), timeout, deadline).await;
+            // A large request may be slow under load, so its first few timeouts do not use up the deadline.
             if region_rows.bytes().len() >= MAX_REQUEST_BYTES {
                 deadline = self.renew_deadline(deadline, &attempt, &backoff);
             }

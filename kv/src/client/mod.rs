@@ -269,6 +269,8 @@ impl Client {
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         loop {
             let txn = self.begin().await?;
+            // The registration fails if the conflict tracker has already evicted concurrent writes. A newer start
+            // timestamp avoids that.
             if let Some(reads) = serializable::tracked_reads::TrackedReads::register(self.clone(), txn.start_ts()) {
                 txn.inner.state.lock().reads = Some(reads);
                 return Ok(txn);
@@ -349,6 +351,7 @@ impl Client {
         let ts = self.inner.pd.timestamp().await?;
 
         let mut recent = self.inner.recent_ts.lock();
+        // After a restart, the first timestamp tells the conflict tracker how recent its forgotten reads can be.
         if recent.0 == Timestamp::ZERO {
             self.inner.conflicts.note_first_timestamp(ts);
         }

@@ -46,7 +46,7 @@ pub enum RetryDecision {
     Fatal,
 }
 
-struct Entry {
+struct CachedRegion {
     region: Arc<Region>,
     leader: Option<StoreId>,
     /// The term in which `leader` was learnt. Hints from older terms are ignored.
@@ -66,7 +66,7 @@ struct UnresponsiveStore {
     hints_to_ignore: usize,
 }
 
-impl Entry {
+impl CachedRegion {
     fn route(&self) -> Option<Route> {
         let (store, known_leader) = match self.leader {
             Some(store) => (store, true),
@@ -86,7 +86,7 @@ impl Entry {
 /// After a store has failed to answer, followers may still name it as the leader in `NotLeader` errors. This many of
 /// those hints are ignored before the store is tried again, which takes about a third of a second. That is short if
 /// only a message was lost, and avoids most timeouts if the store is down.
-const HINTS_TO_IGNORE: usize = 8;
+const LEADER_HINTS_TO_IGNORE: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
 const ROUNDS_BEFORE_PD_LOOKUP: usize = 2;
@@ -94,7 +94,7 @@ const ROUNDS_BEFORE_PD_LOOKUP: usize = 2;
 /// The cache of regions and their leaders.
 #[derive(Default)]
 pub struct RegionMap {
-    by_start: BTreeMap<Bytes, Entry>,
+    by_start: BTreeMap<Bytes, CachedRegion>,
 }
 
 impl RegionMap {
@@ -161,7 +161,7 @@ impl RegionMap {
 
         let (leader, term, next_voter_index) = leadership;
         let region = Arc::new(region);
-        let entry = Entry { region, leader, term, next_voter_index, leader_misses: 0, unresponsive_store };
+        let entry = CachedRegion { region, leader, term, next_voter_index, leader_misses: 0, unresponsive_store };
         self.by_start.insert(entry.region.range.start.clone(), entry);
     }
 
@@ -179,7 +179,8 @@ impl RegionMap {
     /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
-            entry.unresponsive_store = Some(UnresponsiveStore { store: route.store, hints_to_ignore: HINTS_TO_IGNORE });
+            entry.unresponsive_store =
+                Some(UnresponsiveStore { store: route.store, hints_to_ignore: LEADER_HINTS_TO_IGNORE });
         }
         self.record_leader_miss(route);
     }
@@ -199,10 +200,11 @@ impl RegionMap {
                     self.record_leader_miss(route);
                     return RetryDecision::Pause(0);
                 };
-                self.set_leader(route, leader.store, Term(not_leader.term))
+                self.follow_leader_hint(route, leader.store, Term(not_leader.term))
             }
             Some(Kind::EpochMismatch(mismatch)) => {
                 self.forget(route);
+                // The store has sent its current regions. It is taken for their leader, in an unknown term (0).
                 for region in mismatch.regions.iter().cloned().filter_map(|r| Region::try_from(r).ok()) {
                     let leader = region.peer_on(route.store).map(|p| p.store);
                     self.learn(region, leader, Term(0));
@@ -237,12 +239,12 @@ impl RegionMap {
         self.by_start.values().map(|e| (&e.region, e.leader, e.term))
     }
 
-    fn entry_of(&mut self, route: &Route) -> Option<&mut Entry> {
+    fn entry_of(&mut self, route: &Route) -> Option<&mut CachedRegion> {
         self.by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
     }
 
     /// Follows the hint of the store of `route` that `leader` leads in `term`, unless the hint cannot be trusted.
-    fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
+    fn follow_leader_hint(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
         let asked_store = route.store;
         let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
         // A lagging follower may name a former leader, so ignore hints from older terms.
@@ -263,6 +265,7 @@ impl RegionMap {
             entry.unresponsive_store = None;
         }
 
+        // A hint that only repeats the cached leader is no news, so the retry pauses first.
         let is_worth_retrying = entry.leader != Some(leader) || entry.leader == Some(asked_store);
         entry.leader = Some(leader);
         entry.term = term;

@@ -64,6 +64,7 @@ impl Txn {
                 && (self.own(key).is_none() || self.state()?.buffer.is_inserted(key))
                 && !self.state()?.reinserted_keys.contains_key(key)
             {
+                // A serializable transaction cannot both have seen the old row and insert after its delete.
                 if self.has_read(key) {
                     return Err(Error::Conflict { key: key.clone() });
                 }
@@ -74,6 +75,7 @@ impl Txn {
             return Ok(());
         }
 
+        // The snapshot still contains the deleted rows, so their values are kept beside the new ones.
         let old_rows = self
             .read_client()
             .read_many(deleted_keys.keys().cloned().collect(), self.point_read_options(snapshot))

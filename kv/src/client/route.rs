@@ -163,6 +163,7 @@ impl Client {
         self.send_once_to(route, ReadSource::Leader, body, timeout, deadline).await
     }
 
+    /// Wraps `body` in a request to the region of `route`. `source` says whether a follower may answer.
     pub(super) fn request(&self, route: &Route, body: Body, timeout: Duration, source: ReadSource) -> KvRequest {
         let header = RequestHeader {
             deadline_ms: timeout.as_millis() as u64,
@@ -224,11 +225,15 @@ impl Client {
 
     /// Records what a successful reply reports about its store and its region.
     fn record_reply_metadata(&self, route: &Route, reply: &mut Reply) {
+        // Two reports serve later commits: the store's count of reads without a timestamp, which a commit must follow,
+        // and its clock, on which the end of a lock lease is expressed.
         if let Some(newest_reads) = reply.response.newest_reads.take() {
             self.record_read_count(route.store, newest_reads);
         }
         self.record_store_time(route.store, reply);
 
+        // After a write, the leader reports the commit index that it has sent to this node's replica. Speculative reads
+        // there wait for that index, so that they see the write.
         let pushed_index = reply.response.pushed_index;
         if pushed_index > 0 {
             self.speculation_history().record_pushed_index(route.region.id, proto::LogIndex(pushed_index));
@@ -253,6 +258,7 @@ impl Client {
         }
     }
 
+    /// Updates the region map from a store's refusal, and returns whether and when the request may be sent again.
     fn on_region_error(&self, route: &Route, error: proto::wire::RegionError) -> AttemptOutcome {
         let decision = self.inner.regions.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);

@@ -45,8 +45,10 @@ impl Client {
     pub fn flush_sequences(&self, mut range: KeyRange) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let request = |part: KeyRange| Body::FlushSequences(FlushSequencesRequest { range: Some((&part).into()) });
+            let reverse = false;
             loop {
-                let (part, _) = self.call_clipped(&range, false, ReadSource::Leader, self.deadline(), request).await?;
+                let (part, _) =
+                    self.call_clipped(&range, reverse, ReadSource::Leader, self.deadline(), request).await?;
                 if part.end == range.end {
                     break;
                 }

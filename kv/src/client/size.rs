@@ -35,7 +35,8 @@ impl Client {
     /// Returns the part of `range` that lies in its first region, and that part's approximate size in bytes.
     async fn size_in_first_region(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
-        let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;
+        let reverse = false;
+        let (part, reply) = self.call_clipped(range, reverse, ReadSource::Leader, self.deadline(), request).await?;
 
         let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
         if let Some(error) = size.error {

@@ -339,6 +339,8 @@ impl Txn {
             let txn = Txn { snapshot: LazyReadTs::deferred(), ..self.clone() };
             let ts = txn.read_ts().await?;
             self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
+            // A serializable transaction tries again if the conflict tracker has already evicted writes concurrent with
+            // `ts`.
             if self.inner.state.lock().reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
                 return Ok(txn);
             }
@@ -389,6 +391,8 @@ impl Txn {
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
         let snapshot = match &mut self.inner.state.lock().speculation {
+            // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
+            // whether those reads follow a lock.
             Some(log) => {
                 log.has_snapshot_after_lock |= !log.locks.is_empty();
                 LazyReadTs::at(NEWEST_TS)
@@ -476,7 +480,9 @@ impl Txn {
         }
     }
 
+    /// Returns the options for a read at `ts` through this handle.
     pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions<'_> {
+        // A read barrier lets this node's followers answer, but only at the snapshot for which it was obtained.
         let barrier = self.usable_barrier(&self.inner.state.lock()).filter(|_| self.read_ts_taken() == Some(ts));
         PointReadOptions {
             ts,
@@ -536,6 +542,8 @@ impl Txn {
         let (own_writes, is_serializable, mark) = {
             let state = self.inner.state.lock();
             let own_writes = state.own_writes_in(&options.range, self.generation());
+            // The mark pins the current point in the transaction's writes, so that the scan does not see later ones,
+            // even if they are sent to the stores meanwhile.
             let mark = self.statement_mark().cloned().unwrap_or_else(|| state.buffer.mark());
             (own_writes, state.reads.is_some(), mark)
         };
@@ -632,6 +640,7 @@ impl Txn {
         self.write_to_buffer(|buffer| buffer.lock(key.into()))
     }
 
+    /// Applies `change` to the write buffer. Fails if the transaction is read-only or has ended.
     pub(super) fn write_to_buffer(&self, change: impl FnOnce(&mut Buffer) -> Result<(), Error>) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         if self.inner.read_only {
@@ -641,6 +650,8 @@ impl Txn {
             return Err(Error::Aborted);
         }
 
+        // Each write is attributed to its statement, so that a statement can tell its own changes from those of nested
+        // ones.
         state.buffer.record_writer(self.statement.as_ref());
         change(&mut state.buffer)
     }
@@ -664,6 +675,7 @@ impl Txn {
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         let released = {
             let mut state = self.inner.state.lock();
+            // A speculative statement cannot give up single locks, so it is marked as failed, and will run again.
             _ = state.forbid_speculation();
             let released = state.locks.take_keys_since(keys, place.0);
             state.record_released_reads(released.values().flatten());
@@ -730,6 +742,7 @@ impl Txn {
     pub async fn restore_locks(&self, place: LockPlace) {
         let (released, downgrade) = {
             let mut state = self.inner.state.lock();
+            // The locks that a speculative statement has only noted are counted after the requested ones.
             let deferred_count = place.0.saturating_sub(state.locks.request_count());
             if let Some(log) = &mut state.speculation {
                 log.locks.truncate(deferred_count);

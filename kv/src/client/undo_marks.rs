@@ -28,7 +28,7 @@ pub(crate) struct UndoMark(Arc<MarkRegistration>);
 #[derive(Debug)]
 struct MarkRegistration {
     generation: u64,
-    mark_sets: [Option<UndoMarks>; 2],
+    registered_in: [Option<UndoMarks>; 2],
     /// For a mark at the start of a statement: which later writes that statement made itself, as opposed to statements
     /// nested in it. Bit `n` of this bitmap stands for the write sequence number `generation + n`.
     own_generations: Mutex<Vec<u64>>,
@@ -58,11 +58,11 @@ impl UndoMarks {
 
     fn register_mark(&self, other: Option<UndoMarks>) -> UndoMark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
-        let mark_sets = [Some(self.clone()), other];
-        for marks in mark_sets.iter().flatten() {
+        let registered_in = [Some(self.clone()), other];
+        for marks in registered_in.iter().flatten() {
             *marks.generations.lock().entry(generation).or_default() += 1;
         }
-        UndoMark(Arc::new(MarkRegistration { generation, mark_sets, own_generations: Mutex::default() }))
+        UndoMark(Arc::new(MarkRegistration { generation, registered_in, own_generations: Mutex::default() }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
@@ -102,7 +102,7 @@ impl UndoMark {
 
 impl Drop for MarkRegistration {
     fn drop(&mut self) {
-        for marks in self.mark_sets.iter().flatten() {
+        for marks in self.registered_in.iter().flatten() {
             let mut generations = marks.generations.lock();
             if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;

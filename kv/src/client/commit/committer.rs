@@ -248,7 +248,7 @@ pub struct Committer {
     is_one_pc_response_lost: bool,
     /// Whether 1PC may be used if all keys are in one region.
     allows_one_pc: bool,
-    next_id: SendId,
+    last_send_id: SendId,
 }
 
 impl Committer {
@@ -273,7 +273,7 @@ impl Committer {
             min_commit_ts: Timestamp::ZERO,
             is_one_pc_response_lost: false,
             allows_one_pc,
-            next_id: 0,
+            last_send_id: 0,
         }
     }
 
@@ -317,12 +317,14 @@ impl Committer {
         effects
     }
 
+    /// Handles an event while the prewrites, which lock the written keys, are in flight.
     fn step_prewriting(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Start => {
                 let all = 0..self.mutations.len();
                 let protocol = if self.allows_one_pc { Protocol::OnePc } else { Protocol::TwoPc };
-                self.prewrite(all, protocol, false, effects);
+                let may_have_executed = false;
+                self.prewrite(all, protocol, may_have_executed, effects);
             }
             Event::Split(id, runs) => {
                 let Some(request) = self.pending.remove(&id) else { return };
@@ -339,6 +341,7 @@ impl Committer {
                 self.validate(vec![request.range], request.may_have_executed, effects);
             }
             Event::Prewritten(id, min_commit_ts) => self.on_prewritten(id, min_commit_ts, effects),
+            // The leader has fallen back to two-phase commit, so the locks no longer determine the commit timestamp.
             Event::Undecided(id) => {
                 self.fell_back_to_2pc = true;
                 self.is_async_commit = false;
@@ -346,6 +349,8 @@ impl Committer {
             }
             Event::IsCommitted(_, ts) => self.finish_committed(ts, effects),
             Event::Locked(id, lock) => effects.push(Effect::ClearLock { id, lock }),
+            // A request is sent again at once after a blocking lock, and otherwise after a backoff. Only a lost one
+            // (`true`) may have been executed.
             Event::Cleared(id) => self.resend(id, None, false, effects),
             Event::Again(id, least) => self.resend(id, Some(least), false, effects),
             Event::Lost(id) => self.resend(id, Some(Duration::ZERO), true, effects),
@@ -368,6 +373,7 @@ impl Committer {
         }
     }
 
+    /// Records that the prewrite `id` has locked its keys. After the last one, goes on to decide the commit.
     fn on_prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let Some(request) = self.pending.remove(&id) else { return };
         self.prewritten_ranges.push(request.range);
@@ -394,6 +400,7 @@ impl Committer {
         effects.push(Effect::Validate);
     }
 
+    /// Handles the result of validating a serializable transaction's reads: starts the prewrites, or fails.
     fn step_validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Validating { runs, may_have_executed } = &mut self.phase else { return };
         let result = match event {
@@ -408,6 +415,7 @@ impl Committer {
             Ok(validated_ts) => {
                 self.validated_ts = Some(validated_ts);
                 self.phase = Phase::Prewriting;
+                // A run is the keys of one request. If there is only one, that request can commit by itself.
                 let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
                 for run in runs {
                     self.prewrite(run, protocol, may_have_executed, effects);
@@ -423,6 +431,7 @@ impl Committer {
         }
     }
 
+    /// Handles an event while the commit timestamp is fetched. Once it is there, starts to commit the primary key.
     fn step_commit_ts(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
@@ -443,6 +452,7 @@ impl Committer {
         }
     }
 
+    /// Handles an event while the commit of the primary key, which decides the transaction, is in flight.
     fn step_committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Committing { id, run, commit_ts, attempts, may_have_executed } = &mut self.phase else { return };
         let id = *id;
@@ -500,6 +510,7 @@ impl Committer {
         }
     }
 
+    /// Handles an event while the outcome is in doubt, and the primary key's region is asked for it.
     fn step_primary_check(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::CheckingPrimary { cause, commit_ts, attempts } = &mut self.phase else { return };
         match event {
@@ -533,8 +544,8 @@ impl Committer {
     }
 
     fn allocate_send_id(&mut self) -> SendId {
-        self.next_id += 1;
-        self.next_id
+        self.last_send_id += 1;
+        self.last_send_id
     }
 
     /// Emits the first prewrite of `run`, under a new id.

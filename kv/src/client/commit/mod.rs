@@ -202,8 +202,9 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut deadline = Deadline(client.deadline().0.min(last_deadline));
     let mut has_asked_primary = false;
 
+    // Tells whether one lock of a younger transaction has blocked this commit for too long.
     let mut lock_first_seen = BTreeMap::new();
-    let mut must_give_way = |lock: &LockRecord| {
+    let mut has_waited_too_long = |lock: &LockRecord| {
         let now = client.inner.clock.now();
         let is_younger = lock.start_ts > driver.job.start_ts.0;
         is_younger
@@ -222,7 +223,8 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
         {
             match effect {
                 Effect::Finish(Ok(commit_ts)) if client.has_planted_bug(Planted::ValidateAfterDecision) => {
-                    return driver.validate(commit_ts, true, deadline).await.map(|()| commit_ts);
+                    let holds_locks = true;
+                    return driver.validate(commit_ts, holds_locks, deadline).await.map(|()| commit_ts);
                 }
                 Effect::Finish(outcome) => return driver.job.reads.report_outcome(outcome),
                 Effect::CommitRest { runs, commit_ts } => driver.spawn_commit_secondaries(runs, commit_ts),
@@ -235,7 +237,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                     in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed());
                 }
                 // Waiting while holding locks could deadlock; see `YOUNGER_LOCK_WAIT_TIMEOUT`.
-                Effect::ClearLock { id, lock } if committer.holds_locks() && must_give_way(&lock) => {
+                Effect::ClearLock { id, lock } if committer.holds_locks() && has_waited_too_long(&lock) => {
                     step(&mut committer, &mut queue, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
                 _ if client.is_past_deadline(deadline) => {
@@ -302,6 +304,7 @@ impl CommitDriver {
         if self.mutations.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_LARGE_REQUESTS } else { MAX_PARALLEL_REQUESTS }
     }
 
+    /// Does the I/O that the commit's state machine has asked for, and returns the result as its next event.
     async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
@@ -362,7 +365,8 @@ impl CommitDriver {
         // The order matters: first fetch the commit timestamp, then verify the row locks. Any transaction that locks
         // those rows later reads above the commit timestamp, and so sees this transaction's writes.
         let lock_check = client.check_rows(self.job.start_ts, rows, deadline);
-        try_join(self.validate(ts, true, deadline), lock_check).await?;
+        let holds_locks = true;
+        try_join(self.validate(ts, holds_locks, deadline), lock_check).await?;
         Ok(ts)
     }
 
@@ -381,6 +385,7 @@ impl CommitDriver {
             holds_locks,
             may_push_prepared: true,
         };
+        // A transaction that may be reordered survives changed reads, if it can be serialized before the first change.
         match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
                 Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.mutations, validation, deadline)).await
@@ -393,17 +398,22 @@ impl CommitDriver {
     /// timestamp.
     async fn validate_before_prewrite(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
+        // The timestamp from the start of the commit saves a request to PD. After a leader has declined a one-phase
+        // commit, it may be too old.
         let commit_ts = match self.job.reads.fresh_ts {
             Some(ts) if !self.is_one_pc_declined.load(Ordering::Relaxed) => ts,
             _ => client.timestamp().await?,
         };
 
+        // Tests plant a bug that validates too late, to prove that they detect it.
         if !client.has_planted_bug(Planted::ValidateAfterDecision) {
-            self.validate(commit_ts, false, deadline).await?;
+            let holds_locks = false;
+            self.validate(commit_ts, holds_locks, deadline).await?;
         }
         Ok(commit_ts)
     }
 
+    /// Sleeps for the backoff of a retried request. A first attempt does not wait.
     async fn pause(&self, repeat: RetryState) {
         if repeat.count > 0 {
             let inner = &self.job.client.inner;
@@ -461,6 +471,8 @@ impl CommitDriver {
         self.job.client.inner.store_reports.clocks.lock().lower_bound(store, end)
     }
 
+    /// Sends the mutations `run` once, to lock their keys or to commit them in one phase, and returns the event for the
+    /// outcome. `validated` is the timestamp at which the reads were validated, if they were.
     async fn prewrite(
         &self,
         id: SendId,
@@ -489,6 +501,7 @@ impl CommitDriver {
         } else {
             Vec::new()
         };
+        // After a validation, `validated_ts` fixes the commit timestamp. It only has to lie above the locked rows.
         let min_commit_ts =
             if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
         debug_assert!(
@@ -526,11 +539,11 @@ impl CommitDriver {
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
             return Err(wrong_answer("prewrite"));
         };
-        self.prewrite_event(id, response, is_async, !reads.is_empty(), deadline).await
+        self.event_for_prewrite_response(id, response, is_async, !reads.is_empty(), deadline).await
     }
 
     /// Returns the event for the response to a prewrite. `has_reads` is true if it was to validate reads too.
-    async fn prewrite_event(
+    async fn event_for_prewrite_response(
         &self,
         id: SendId,
         response: PrewriteResponse,
@@ -543,6 +556,8 @@ impl CommitDriver {
         }
 
         match response.errors.into_iter().next().map(KeyErrorClass::from) {
+            // The leader has written two-phase locks instead of async-commit ones, so only the primary's commit
+            // decides.
             None if is_async
                 && response.undecided
                 && !self.job.client.has_planted_bug(Planted::FallbackLockAsAsync) =>
@@ -558,6 +573,7 @@ impl CommitDriver {
                     Ok(Event::Locked(id, lock))
                 }
             }
+            // The leader could not validate the reads as part of this request. A separate validation may still succeed.
             Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if has_reads => {
                 Ok(self.decline_one_pc(id))
             }
@@ -573,6 +589,8 @@ impl CommitDriver {
         Event::ReadsElsewhere(id)
     }
 
+    /// Sends the commit of `run`, which has the primary key and so decides the transaction, once. Returns the event for
+    /// the outcome.
     async fn commit_primary(
         &self,
         id: SendId,
@@ -667,12 +685,13 @@ impl CommitDriver {
         if self.mutations.len() >= LARGE_WRITE_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
 
+    /// Removes the locks of the mutations `runs` in a background task, after the commit has failed.
     fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
         let driver = self.clone();
         let task = async move {
             let deadline = driver.job.client.deadline();
             for run in runs {
-                if let Err(error) = driver.roll_back_all(run, deadline).await {
+                if let Err(error) = driver.roll_back_in_batches(run, deadline).await {
                     // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
                     tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left for their TTL");
                     return;
@@ -682,22 +701,25 @@ impl CommitDriver {
         self.spawn_cleanup(task.boxed());
     }
 
-    async fn roll_back_all(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
+    async fn roll_back_in_batches(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
         for part in self.split_into_batches(run, deadline).await? {
             self.roll_back_range(&part, deadline).await?;
         }
         Ok(())
     }
 
+    /// Commits the locks of the mutations `runs` in a background task, after the transaction has committed.
     fn spawn_commit_secondaries(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
         if self.job.client.has_planted_bug(Planted::DropSecondaryCommit) {
             return self.spawn_rollback(runs);
         }
 
+        // This node's replicas still have these locks for a while. Its speculative reads there must know that they are
+        // committed.
         self.job.client.speculation_history().record_commit(self.job.start_ts, commit_ts);
         let driver = self.clone();
         let task = async move {
-            if let Err(error) = driver.commit_ranges(runs, commit_ts).await {
+            if let Err(error) = driver.commit_secondaries(runs, commit_ts).await {
                 // A transaction that runs into the remaining locks will see that the primary is committed, and commit
                 // them.
                 tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left to be resolved");
@@ -706,14 +728,15 @@ impl CommitDriver {
         self.spawn_cleanup(task.boxed());
     }
 
-    async fn commit_ranges(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
+    /// Commits the secondary keys `runs`, with parallel requests to their regions.
+    async fn commit_secondaries(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
         let deadline = self.job.client.deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
             parts.extend(self.split_into_batches(run, deadline).await?);
         }
 
-        let commits = parts.into_iter().map(|part| self.commit_all(part, commit_ts, deadline));
+        let commits = parts.into_iter().map(|part| self.commit_secondary_range(part, commit_ts, deadline));
         let mut commits = stream::iter(commits).buffer_unordered(self.max_parallelism());
         while let Some(result) = next_completed(&mut commits).await {
             result?;
@@ -722,7 +745,12 @@ impl CommitDriver {
     }
 
     /// Commits the secondary keys in `run`, after the transaction's outcome is decided.
-    async fn commit_all(&self, mut run: MutationRange, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
+    async fn commit_secondary_range(
+        &self,
+        mut run: MutationRange,
+        commit_ts: Timestamp,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {
             let (route, head) = self.first_batch(&run, deadline).await?;

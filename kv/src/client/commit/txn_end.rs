@@ -54,6 +54,7 @@ impl Txn {
 
             read.attach(&mut mutations)?;
             let outcome = self.commit_writes(mutations, Vec::new(), None, read.commit_ts, options).await;
+            // The follower's version was probably stale, so the row is read at the leader for a while.
             if outcome.is_err() {
                 let client = &self.inner.client.inner;
                 client.hot_rows.insert(&read.key, client.clock.now());
@@ -83,6 +84,7 @@ impl Txn {
             if let Some(tracked_reads) = tracked_reads {
                 tracked_reads.add_locked(lock_guard.locks.locked_keys());
             }
+            // A lease is the leader's promise to keep a row lock for a time. With valid leases, no store need be asked.
             let client = &self.inner.client;
             if client.lease_start(&unwritten_locks, LOCK_LEASE).is_none() {
                 Box::pin(client.check_rows(self.inner.start_ts, unwritten_locks, client.deadline())).await?;
@@ -203,9 +205,11 @@ impl Txn {
             };
             let ((known_read_counts, floor), lease_start) = try_join(fetch_floor, renew_leases).await?;
 
+            // Only a floor that PD has just issued can also serve to validate the reads.
             let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
             let reads = SerializableReads { fresh_ts, max_locked_commit_ts, ..reads };
             let floor = floor.max(max_locked_commit_ts);
+            // Index entries rely on their rows' conflict checks, so only versions above the floor conflict with them.
             buffer::set_covered_check_ts(&mut mutations, floor);
             let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
 

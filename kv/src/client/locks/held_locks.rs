@@ -26,7 +26,7 @@ pub(crate) struct HeldRowLocks {
     /// map is indexed by that key.
     packs: BTreeMap<Bytes, KeyRange>,
     /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
-    unleasable_rows: u128,
+    unleasable_rows_filter: u128,
 }
 
 /// A request to the stores to weaken row locks.
@@ -82,6 +82,7 @@ impl HeldRowLocks {
                 Some(row) => {
                     row.store = store;
                     row.lease_start = None;
+                    // A request for a stronger mode is an upgrade, which a rollback to a savepoint may have to undo.
                     if row.commit_ts_at_lock.is_some() && mode > row.mode {
                         self.upgrades.insert((key.clone(), row.mode), self.requested_count);
                         self.requested_count += 1;
@@ -145,7 +146,7 @@ impl HeldRowLocks {
 
     /// Records that a request about `key` may still reach its store at any time.
     pub(crate) fn forbid_lease(&mut self, key: &[u8]) {
-        self.unleasable_rows |= bloom_filter_bit(key);
+        self.unleasable_rows_filter |= bloom_filter_bit(key);
     }
 
     /// Forgets a row whose lock was requested but not granted.
@@ -155,6 +156,7 @@ impl HeldRowLocks {
         }
     }
 
+    /// Forgets the lock on `key` and its upgrades. Returns the store that it was requested from.
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.rows.remove(key)?;
         self.order.remove(&row.request_index);
@@ -219,6 +221,7 @@ impl HeldRowLocks {
         self.downgrades += 1;
         let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
         for (key, mode) in rows {
+            // The downgrade may reach the store late, so the commit must check this lock instead of trusting its lease.
             self.forbid_lease(&key);
             let Some(row) = self.rows.get_mut(&key) else { continue };
             row.mode = row.mode.min(mode);
@@ -245,6 +248,8 @@ impl HeldRowLocks {
         let mut keys_by_store: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
             if let Some(store) = self.remove(key) {
+                // The release may reach the store late, and end a new lock on the row. So no lease of it can be
+                // trusted.
                 self.forbid_lease(key);
                 keys_by_store.entry(store).or_default().push(key.clone());
             }
@@ -284,6 +289,7 @@ impl HeldRowLocks {
         groups.into_values().collect()
     }
 
+    /// Returns whether `key` is the synthetic key that stands for a pack: many shared row locks held as one.
     pub(crate) fn is_anchor(&self, key: &Bytes) -> bool {
         self.packs.contains_key(key)
     }
@@ -327,7 +333,7 @@ impl HeldRowLocks {
             key: key.clone(),
             scope: self.rows.get(key).and_then(|row| row.scope),
             pack: self.packs.get(key).cloned().map(Box::new),
-            is_leasable: !self.is_anchor(key) && self.unleasable_rows & bloom_filter_bit(key) == 0,
+            is_leasable: !self.is_anchor(key) && self.unleasable_rows_filter & bloom_filter_bit(key) == 0,
             lease_start: self.rows.get(key).and_then(|row| row.lease_start),
         }
     }

@@ -18,7 +18,7 @@ use proto::{
 use crate::client::{Client, txn};
 
 /// Maximum number of transactions in one keep-alive message.
-const MAX_OWNERS: usize = 10_000;
+const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;
 
 /// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
 #[derive(Default)]
@@ -36,6 +36,7 @@ impl Client {
             return;
         }
 
+        // One task serves all transactions. Its weak reference lets it end when the client is dropped.
         let inner = std::sync::Arc::downgrade(&self.inner);
         let clock = self.inner.clock.clone();
         let pause = self.inner.config.lock_ttl / 3;
@@ -79,7 +80,7 @@ impl Client {
         }
 
         for ((store, ttl_ms), owners) in owners_by_store_and_ttl {
-            for owners in owners.chunks(MAX_OWNERS) {
+            for owners in owners.chunks(MAX_TXNS_PER_HEARTBEAT) {
                 let request = RowLocksRequest {
                     action: RowLocksAction::Keep as i32,
                     ttl_ms,

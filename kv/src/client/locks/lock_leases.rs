@@ -70,6 +70,7 @@ impl Client {
         locks: &[LockToVerify],
         mutations: &[Mutation],
     ) -> Result<Instant, Error> {
+        // A keep-alive for no transaction does nothing, but its reply carries the store's clock.
         let ping = RowLocksRequest { action: RowLocksAction::Keep as i32, ..RowLocksRequest::default() };
         let stores = self.leaders_with_unknown_clock(mutations);
 

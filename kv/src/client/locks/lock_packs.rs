@@ -34,12 +34,14 @@ impl Txn {
         let client = self.client();
         let groups = self.state()?.locks.shared_lock_groups();
         for (mode, scope, keys) in groups {
+            // The client forgets the single keys, so a serializable transaction records them as reads first.
             if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
                 reads.add_locked(keys.iter());
             }
 
             let keys_per_pack = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
             for keys in keys.chunks(keys_per_pack).filter(|keys| keys.len() > 1) {
+                // The anchor is a synthetic key, whose one lock stands for the whole pack.
                 let anchor = self.state()?.locks.request_anchor(&keys[0], self.start_ts());
                 let request = || {
                     Body::RowLocks(RowLocksRequest {
@@ -80,8 +82,9 @@ impl Client {
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
 
+        let reverse = false;
         loop {
-            let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, request).await?;
+            let (part, reply) = self.call_clipped(&rest, reverse, ReadSource::Leader, deadline, request).await?;
             if !parse_is_held_reply(reply)? {
                 return Err(Error::Conflict { key: part.start });
             }

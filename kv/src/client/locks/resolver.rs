@@ -129,10 +129,12 @@ impl Client {
                     self.resolve(lock, commit_ts, wait.max_neighbour_locks, deadline).await
                 }
                 TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.max_neighbour_locks, deadline).await,
+                // The owner can only commit after this read's snapshot, so the retry ignores its locks.
                 TxnOutcome::Above => {
                     wait.bypassed_txns.push(lock.start_ts);
                     Ok(())
                 }
+                // A large transaction, which locks its keys ahead of its commit, may keep them for long.
                 TxnOutcome::Alive(_) if wait.yields_to_large_txn && lock.spilled => {
                     Err(Error::Conflict { key: lock.key.clone() })
                 }
@@ -209,6 +211,7 @@ impl Client {
         lock: AsyncLock,
         deadline: Deadline,
     ) -> Result<TxnOutcome, Error> {
+        // The commit has succeeded if all its other keys are locked too. (Tests plant a bug that skips this check.)
         let skips_secondaries = self.has_planted_bug(Planted::CheckOnlyPrimary);
         let secondaries = if skips_secondaries { Vec::new() } else { lock.secondaries };
         let secondaries_ts = self.check_secondary_locks(secondaries, start_ts, deadline).await?;

@@ -147,6 +147,7 @@ impl Txn {
                 _ => None,
             };
 
+            // A speculative statement has only noted its locks so far, so no store has to be told.
             if let Some(log) = &mut state.speculation {
                 for lock in log.locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
                     lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
@@ -251,6 +252,8 @@ impl Txn {
         parents: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
         Box::pin(async move {
+            // A speculative statement takes its locks when it is validated. An inserted key must then have no committed
+            // row.
             if self.is_speculating() {
                 for key in keys {
                     let is_new = self.state()?.buffer.is_inserted(key);
@@ -259,6 +262,7 @@ impl Txn {
                 return Ok(vec![LockedRow::default(); keys.len()]);
             }
 
+            // Locking in key order takes one round trip for each region. So first try all at once, without waiting.
             let needs_several_rounds =
                 !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
             let rows_in_one_round =
@@ -289,6 +293,7 @@ impl Txn {
         let place = self.lock_place();
         let lock = RowLock { on_locked: OnLocked::Skip, ..lock.clone() };
         let key_share = RowLock { mode: RowLockMode::KeyShare, absent: false, ..lock.clone() };
+        // A parent row that this transaction has written needs no further lock.
         let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
 
         let (rows, parent_rows) = try_join(
@@ -352,6 +357,7 @@ impl Txn {
         }
 
         let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
+        // A key that was inserted without a lock may only now turn out to be a duplicate.
         self.check_unlocked_inserts(keys, &rows)?;
 
         // Bulk-loaded versions do not show which keys have changed since the transaction's own snapshot.
@@ -438,6 +444,8 @@ impl Txn {
             let rows = self.lock_first_region(rest, &lock, &mut retry).await?;
             let mut state = self.state()?;
             for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
+                // The lock becomes a buffered write. Until that is stored, the row lock must not be lost, which the
+                // guard verifies.
                 state.guarded_keys.insert(key.clone());
                 state.buffer.lock(key.clone())?;
             }
@@ -461,6 +469,7 @@ impl Txn {
             _ => None,
         };
 
+        // A speculative statement must defer its locks, so it fails here. Real locks need heartbeats, or they expire.
         self.state()?.forbid_speculation()?;
         self.keep_alive();
 
@@ -551,6 +560,7 @@ impl Txn {
         }
     }
 
+    /// Builds the request that locks `keys`. `snapshot_ts` is the timestamp at which the caller has read them, or 0.
     pub(in crate::client) fn request(
         &self,
         keys: &[Bytes],
@@ -563,6 +573,7 @@ impl Txn {
             OnLocked::Skip => RowLockPolicy::Skip,
         };
 
+        // The store is told which locks the transaction believes it holds, and how many downgrades it has started.
         let (held_keys, downgrades) = {
             let state = self.state()?;
             let held_keys = keys.iter().filter(|key| state.locks.commit_ts_at_lock(key).is_some()).cloned().collect();
@@ -712,6 +723,7 @@ impl Client {
     ) {
         let is_remote = released.keys().any(|store| Some(*store) != self.inner.rpc.local_store());
         if let Some(release) = self.start_release(start_ts, released, downgrade) {
+            // The wait counts as a round trip on the statement's critical path, unless only this node's store is asked.
             let mark = crate::critical_path::PathMark::now();
             release.await;
             mark.record(u64::from(is_remote));
@@ -726,6 +738,7 @@ impl Client {
         downgrade: Downgrade,
     ) -> Option<LockRelease> {
         let mut requests: Vec<_> = release_requests(start_ts, released).collect();
+        // A downgrade request is a release request with another action and the new mode.
         for ((store, mode), keys) in downgrade.rows {
             for (store, request) in release_requests(start_ts, [(store, keys)]) {
                 let action = RowLocksAction::Downgrade as i32;
@@ -782,6 +795,7 @@ impl Client {
         locks: Vec<LockToVerify>,
         deadline: Deadline,
     ) -> Result<(), Error> {
+        // A pack (many shared locks held as one) covers a key range, which may span several regions by now.
         for anchor in locks.iter().filter(|lock| lock.pack.is_some()) {
             Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
         }
@@ -791,6 +805,8 @@ impl Client {
         try_join_all(checks).await.map(drop)
     }
 
+    /// Checks that the sorted locks `rest`, all granted in one region and Raft term, are still held. Fails with
+    /// [`Error::Conflict`] if not.
     async fn check_region_rows(
         &self,
         start_ts: Timestamp,

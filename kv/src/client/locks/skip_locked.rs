@@ -39,10 +39,12 @@ impl Txn {
         Box::pin(async move {
             if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
                 let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
-                let count = self.count_plain_candidates(&route, candidates)?;
+                let count = self.count_untouched_candidates(&route, candidates)?;
                 let place = self.lock_place();
+                // With spare candidates, one request lets the leader choose. If its outcome is unknown, whatever it may
+                // have locked is released, and the ordinary request below follows.
                 if count > limit {
-                    match self.send_candidates(&route, &candidates[..count], limit, lock).await? {
+                    match self.request_candidate_locks(&route, &candidates[..count], limit, lock).await? {
                         Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
                         None => self.restore_locks(place).await,
                     }
@@ -55,7 +57,7 @@ impl Txn {
 
     /// Counts the leading candidates that are distinct, lie in the region, and are neither locked nor written by this
     /// transaction. The leader can tell by itself which of those count for the limit.
-    fn count_plain_candidates(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
+    fn count_untouched_candidates(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
         let state = self.state()?;
         let mut earlier_keys = BTreeSet::new();
         let plain = candidates.iter().take(MAX_KEYS).take_while(|&key| {
@@ -68,7 +70,7 @@ impl Txn {
     }
 
     /// Sends the request once. Returns `None` if it is unknown which of `keys` are locked.
-    async fn send_candidates(
+    async fn request_candidate_locks(
         &self,
         route: &Route,
         keys: &[Bytes],
@@ -83,6 +85,8 @@ impl Txn {
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
         let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
+        // Some lock modes come with a lease, a time for which the leader keeps the lock. It counts from before the
+        // request.
         let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
 
         let AttemptOutcome::Answer(reply) = client.send_once(route, body, timeout, client.deadline()).await else {

@@ -24,6 +24,7 @@ impl Txn {
             return false;
         };
 
+        // A row, or a delete after the transaction's start, would fail the commit of an insert without a lock.
         let response = client.read_own_replica(&route, key).await;
         let is_free = response.is_some_and(|row| row.is_absent && Timestamp(row.commit_ts) <= self.start_ts());
         self.inner.state.lock().has_unlocked_inserts |= is_free;

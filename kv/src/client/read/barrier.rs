@@ -37,7 +37,7 @@ use crate::{
     Reply,
     client::{
         Client, Route, Txn,
-        backoff::attempt_timeout_after,
+        backoff::FIRST_ATTEMPT_TIMEOUT,
         route::{AttemptOutcome, Deadline},
         txn::State,
     },
@@ -51,15 +51,15 @@ const MAX_RANGE_REGIONS: usize = 16;
 /// writes that were in flight have ended by then.
 const READS_BEFORE_RENEWAL: u32 = 4;
 /// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
-const MAX_ENTRIES: usize = 1024;
+const MAX_REMEMBERED_REGIONS: usize = 1024;
 
 /// One store's answer, which all reads of its regions wait for. It is empty if the request has failed.
 type SharedBarrierResponse = Shared<BoxFuture<'static, Arc<[RegionReadIndex]>>>;
-type EntryKey = (Timestamp, RegionId, Epoch);
+type SnapshotRegionKey = (Timestamp, RegionId, Epoch);
 
 /// What a barrier knows of one region at one snapshot.
 #[derive(Default)]
-struct Entry {
+struct RegionBarrier {
     answer: Option<SharedBarrierResponse>,
     /// How many more reads may go to the leader before a barrier is sent.
     leader_reads_left: u32,
@@ -68,17 +68,17 @@ struct Entry {
 /// The read indexes that one statement has obtained. Clones share them.
 #[derive(Clone, Default)]
 pub struct ReadBarrier {
-    entries: Arc<Mutex<BTreeMap<EntryKey, Entry>>>,
+    entries: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionBarrier>>>,
     ranges: Option<Arc<[KeyRange]>>,
     catalog_version: Option<u64>,
 }
 
-fn entry_key(ts: Timestamp, route: &Route) -> EntryKey {
+fn entry_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
     (ts, route.region.id, route.region.epoch)
 }
 
 /// Returns the region's read index, unless the answer has none or `is_read` accepts the key of a write in flight.
-fn usable_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn(&Bytes) -> bool) -> Option<LogIndex> {
+fn usable_read_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn(&Bytes) -> bool) -> Option<LogIndex> {
     let region = answer.iter().find(|region| region.region_id == route.region.id.0)?;
     if region.keys_in_flight.iter().any(is_read) {
         return None;
@@ -138,7 +138,7 @@ impl ReadBarrier {
     ) -> Option<LogIndex> {
         let entries = self.entries.lock();
         let answer = entries.get(&entry_key(ts, route))?.answer.as_ref()?.peek()?;
-        usable_index(answer, route, is_read)
+        usable_read_index(answer, route, is_read)
     }
 
     /// Reads this node's replica of a region that is led elsewhere. Returns `None` if the leader must answer.
@@ -151,7 +151,7 @@ impl ReadBarrier {
         deadline: Deadline,
     ) -> Option<Reply> {
         let answer = self.response_for(client, ts, route)?.await;
-        if let Some(index) = usable_index(&answer, route, |key| reads_key(&request, key))
+        if let Some(index) = usable_read_index(&answer, route, |key| reads_key(&request, key))
             && let Some(reply) = client.read_at_index(route, index, request, Vec::new(), deadline).await
         {
             return Some(reply);
@@ -180,11 +180,11 @@ impl ReadBarrier {
             }
         };
 
-        while entries.len() >= MAX_ENTRIES {
+        while entries.len() >= MAX_REMEMBERED_REGIONS {
             entries.pop_first();
         }
         // Even if no barrier is sent for the region now, the entry makes its next read send one.
-        entries.insert(key, Entry::default());
+        entries.insert(key, RegionBarrier::default());
 
         let by_leader = client.group_by_leader(routes);
 
@@ -200,7 +200,7 @@ impl ReadBarrier {
             }
 
             let answer = answer.shared();
-            let entry = || Entry { answer: Some(answer.clone()), leader_reads_left: READS_BEFORE_RENEWAL };
+            let entry = || RegionBarrier { answer: Some(answer.clone()), leader_reads_left: READS_BEFORE_RENEWAL };
             entries.extend(keys.into_iter().map(|key| (key, entry())));
         }
 
@@ -243,6 +243,8 @@ impl Client {
 
         targets.sort_unstable_by_key(|target| target.region);
         targets.dedup_by_key(|target| target.region);
+        // A single region gains nothing from an early start. Several wake in parallel, and go to the store as one
+        // batch.
         if targets.len() > 1 {
             raftstore::together(|| {
                 for target in &targets {
@@ -268,6 +270,7 @@ impl Client {
             }
         }
 
+        // A barrier costs about as much as one remote read, so it pays only from two on.
         if remote_ranges < 2 {
             return Vec::new();
         }
@@ -280,7 +283,7 @@ impl Client {
 
     /// Sends a barrier once, to the store that all of `routes` name.
     async fn send_barrier(self, routes: Vec<Route>, request: ReadBarrierRequest) -> Arc<[RegionReadIndex]> {
-        match self.send_once(&routes[0], Body::ReadBarrier(request), attempt_timeout_after(0), self.deadline()).await {
+        match self.send_once(&routes[0], Body::ReadBarrier(request), FIRST_ATTEMPT_TIMEOUT, self.deadline()).await {
             AttemptOutcome::Answer(reply) => {
                 if let Some(kv_response::Body::ReadBarrier(response)) = reply.response.body {
                     return response.regions.into();
@@ -306,9 +309,10 @@ impl Client {
         committed_txns: Vec<u64>,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let timeout = self.remaining(deadline).min(attempt_timeout_after(0));
+        let timeout = self.remaining(deadline).min(FIRST_ATTEMPT_TIMEOUT);
         let mut request = self.request(route, body, timeout, ReadSource::Nearest);
 
+        // The replica waits for the index, and treats the locks of `committed_txns` as committed.
         let header = request.header.as_mut()?;
         header.read_index = index.0;
         header.committed_txns = committed_txns;

@@ -34,13 +34,13 @@ const MAX_DEMAND: Duration = Duration::from_secs(1);
 /// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 * 4 / 5);
 /// Maximum number of entries. Beyond it all are dropped, and those in demand return after a few reads.
-const MAX_ENTRIES: usize = 4096;
+const MAX_LEASE_SCOPES: usize = 4096;
 
 /// The keys that a lease covers: a region, its epoch, and a table.
-type Scope = (RegionId, Epoch, u32);
+type LeaseScope = (RegionId, Epoch, u32);
 
 #[derive(Default)]
-struct Entry {
+struct LeaseState {
     /// When the demand will have drained.
     demand_drained_at: Instant,
     next_request_at: Instant,
@@ -48,7 +48,7 @@ struct Entry {
     lease: Option<(Instant, LogIndex)>,
 }
 
-impl Entry {
+impl LeaseState {
     fn count_read(&mut self, start: Instant, now: Instant) {
         if now.since(start) < DEMAND_PER_READ {
             self.demand_drained_at = (self.demand_drained_at.max(now) + DEMAND_PER_READ).min(now + MAX_DEMAND);
@@ -56,7 +56,7 @@ impl Entry {
     }
 
     /// Returns whether the read that begins at `now` is to ask for a lease.
-    fn claim_request(&mut self, now: Instant) -> bool {
+    fn claim_lease_request(&mut self, now: Instant) -> bool {
         let is_due = now >= self.next_request_at && self.demand_drained_at.since(now) > LEASE_DEMAND_THRESHOLD;
         if is_due {
             self.next_request_at = now + RENEWAL_INTERVAL;
@@ -67,12 +67,12 @@ impl Entry {
 
 /// A gateway's read leases, and its demand for them.
 #[derive(Default)]
-pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<Scope, Entry>>);
+pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<LeaseScope, LeaseState>>);
 
 impl ReadLeases {
-    fn update<T>(&self, scope: Scope, change: impl FnOnce(&mut Entry) -> T) -> T {
+    fn update<T>(&self, scope: LeaseScope, change: impl FnOnce(&mut LeaseState) -> T) -> T {
         let mut entries = self.0.lock();
-        if entries.len() >= MAX_ENTRIES {
+        if entries.len() >= MAX_LEASE_SCOPES {
             entries.clear();
         }
         change(entries.entry(scope).or_default())
@@ -86,10 +86,12 @@ impl Client {
         let leases = &self.inner.store_reports.read_leases;
         let start = clock.now();
 
+        // A lease is the leader's promise not to write a table for a time, in which this node's follower may answer.
+        // When a new one is due, the read goes to the leader and asks for it.
         let mut wants_lease = false;
         let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
         if let Some(scope) = scope {
-            let (is_due, lease) = leases.update(scope, |entry| (entry.claim_request(start), entry.lease));
+            let (is_due, lease) = leases.update(scope, |entry| (entry.claim_lease_request(start), entry.lease));
             wants_lease = is_due;
 
             let target = Target { region: scope.0, epoch: scope.1, term: None };
@@ -98,6 +100,7 @@ impl Client {
                 && let Some(value) = self.inner.rpc.get_under_lease(&target, read_index, key)
                 && clock.now() < end
             {
+                // The read counts towards the demand that keeps the lease renewed, as one that took no time.
                 leases.update(scope, |entry| entry.count_read(start, start));
                 return Ok(Ok(value));
             }
@@ -119,7 +122,7 @@ impl Client {
     }
 
     /// Returns `None` unless `key` belongs to a user table, and this node follows its region.
-    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<Scope> {
+    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<LeaseScope> {
         self.local_follower(route)?;
         Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
     }
@@ -132,10 +135,10 @@ mod tests {
     #[test]
     fn only_frequent_and_fast_reads_ask_for_leases() {
         let requests_in_a_second = |interval_ms: usize, latency_ms: u64| {
-            let mut entry = Entry::default();
+            let mut entry = LeaseState::default();
             let mut requests = 0;
             for start in (0..1000).step_by(interval_ms).map(|ms| Instant(Duration::from_millis(ms))) {
-                requests += u32::from(entry.claim_request(start));
+                requests += u32::from(entry.claim_lease_request(start));
                 entry.count_read(start, start + Duration::from_millis(latency_ms));
             }
             requests

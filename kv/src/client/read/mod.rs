@@ -21,7 +21,7 @@ use super::{Client, Route, backoff::Backoff, locks::resolver::LockResolveState, 
 use crate::{Error, Reply, error::KeyErrorClass};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
-const MAX_KEYS: usize = 1024;
+const MAX_KEYS_PER_REQUEST: usize = 1024;
 
 /// The parameters of a read.
 #[derive(Clone, Copy)]
@@ -51,6 +51,7 @@ impl Client {
         match self.try_read_latest(&key).await? {
             Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
+                // Only a read at a timestamp can wait for the lock's transaction, or resolve the lock.
                 let ts = self.timestamp().await?;
                 let options =
                     PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None };
@@ -84,7 +85,7 @@ impl Client {
                 self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
             };
             let fits_one_request = match &keys[..] {
-                [first, .., last] => keys.len() <= MAX_KEYS && is_in_one_region(first, last),
+                [first, .., last] => keys.len() <= MAX_KEYS_PER_REQUEST && is_in_one_region(first, last),
                 _ => true,
             };
             if fits_one_request {
@@ -92,7 +93,7 @@ impl Client {
             }
 
             let groups = self.group_by_region(keys, |key| key, deadline).await?;
-            let batches = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
+            let batches = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS_PER_REQUEST));
             let answers = try_join_all(batches.map(|keys| self.read_region(keys.to_vec(), options, deadline))).await?;
             Ok(answers.into_iter().flatten().collect())
         })

@@ -160,6 +160,7 @@ impl Scan {
                     let request = self.request(rest, read_ts);
                     let wants_plain_rows =
                         self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0;
+                    // A speculative statement reads this node's replica, and records the read for its validation.
                     match &self.speculation {
                         Some(txn) if wants_plain_rows => Box::pin(fetch_speculatively(txn, request)).await?,
                         _ => fetch(&self.client, request, self.source).await?,
@@ -185,6 +186,8 @@ impl Scan {
     pub(in crate::client) async fn start_graph_builds(mut self) -> Result<bool, Error> {
         let mut is_building = false;
         while let Some(rest) = self.remaining_range.take() {
+            // This search reads no version, so it needs no timestamp. Its row count is above zero while a graph is not
+            // ready.
             let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
             is_building = is_building || page.response.rows > 0;
             self.remaining_range = page.remaining_range;
@@ -310,6 +313,7 @@ async fn fetch(client: &Client, request: ScanRequest, mut source: ReadSource) ->
             None => {}
             Some(KeyErrorClass::Locked(lock)) => {
                 client.resolve_or_wait(&lock, &mut lock_wait, deadline).await?;
+                // A follower may still have the lock after it is resolved.
                 source = ReadSource::Leader;
                 continue;
             }

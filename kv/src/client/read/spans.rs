@@ -63,16 +63,16 @@ impl SpanPage {
     }
 }
 
-/// Returns the remainder of `span` after a scan has reached `border`. An empty border means the end of the key space.
-fn remaining_span(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
-    if border.is_empty() {
+/// Returns the remainder of `span` after a scan has reached `bound`. An empty `bound` means the end of the key space.
+fn remaining_span(span: &KeyRange, bound: &Bytes, reverse: bool) -> Option<KeyRange> {
+    if bound.is_empty() {
         return None;
     }
 
     if reverse {
-        (span.start < *border).then(|| KeyRange::new(span.start.clone(), border.clone()))
+        (span.start < *bound).then(|| KeyRange::new(span.start.clone(), bound.clone()))
     } else {
-        (span.end.is_empty() || *border < span.end).then(|| KeyRange::new(border.clone(), span.end.clone()))
+        (span.end.is_empty() || *bound < span.end).then(|| KeyRange::new(bound.clone(), span.end.clone()))
     }
 }
 
@@ -190,10 +190,11 @@ fn merge_own_writes(
             (None, None) => break,
         };
 
+        // The rows from this one on are left for the next page.
         let is_full = row_count > 0 && (row_count == limit || buffer.len() as u64 >= 2 * PAGE_BYTES);
         if is_full {
-            let border = Bytes::copy_from_slice(if reverse { &last_key } else { key });
-            page.rest = remaining_span(span, &border, reverse);
+            let bound = Bytes::copy_from_slice(if reverse { &last_key } else { key });
+            page.rest = remaining_span(span, &bound, reverse);
             break;
         }
 
@@ -305,15 +306,15 @@ impl Client {
             max_bytes = max_bytes.saturating_sub(response.rows.len() as u64);
 
             // The rows of all spans arrive in one buffer. Each extent says how many bytes of it belong to its span.
-            let region_border = if reverse { &route.region.range.start } else { &route.region.range.end };
+            let region_bound = if reverse { &route.region.range.start } else { &route.region.range.end };
             for (span, SpanExtent { bytes, more, resume_key }) in unread_spans.iter().zip(response.pages) {
                 if bytes > response.rows.len() as u64 {
                     return Err(wrong_answer("span scan"));
                 }
                 let rows = PackedRows::parse(response.rows.split_to(bytes as usize))
                     .ok_or_else(|| wrong_answer("span scan"))?;
-                let border = if more { &resume_key } else { region_border };
-                pages.push(SpanPage { rows, rest: remaining_span(span, border, reverse) });
+                let bound = if more { &resume_key } else { region_bound };
+                pages.push(SpanPage { rows, rest: remaining_span(span, bound, reverse) });
             }
 
             // An error concerns the first span without a page. The pages before it are valid.

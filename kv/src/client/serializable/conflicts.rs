@@ -20,7 +20,7 @@ use proto::{KeyRange, Timestamp, wire::ReorderRequest};
 use super::read_set::{ReadSpans, SpanList};
 
 /// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
-const MAX_COMMITTED_BYTES: usize = 8 << 20;
+const MAX_COMMITTED_READ_BYTES: usize = 8 << 20;
 /// Memory for the writes announced by reordered transactions (`ReorderNotice`), in bytes: enough for a few thousand
 /// small transactions. The limit is low because serializable reads have to search these writes.
 const MAX_NOTICE_BYTES: usize = 1 << 20;
@@ -85,7 +85,7 @@ struct State {
     open_reads: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
     /// The reads of committed transactions, by position in the serial order and start timestamp.
     committed_reads: BTreeMap<(Timestamp, Timestamp), SpanList>,
-    committed_bytes: usize,
+    committed_read_bytes: usize,
     /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
     low_water_mark: Timestamp,
     /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
@@ -104,7 +104,7 @@ struct State {
     notice_bytes: usize,
     /// The highest commit timestamp among the `ReorderNotice`s that were evicted to save memory. A read at an older
     /// snapshot could conflict with one of them unnoticed.
-    dropped_notices: Timestamp,
+    max_evicted_notice_ts: Timestamp,
 }
 
 impl State {
@@ -116,21 +116,24 @@ impl State {
         self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
+    /// Remembers the reads of a committed transaction, whose place in the serial order is `position`.
     fn add_committed_reads(&mut self, position: Timestamp, start_ts: Timestamp, spans: SpanList) {
         if spans.is_empty() {
             return;
         }
 
-        self.committed_bytes += spans.memory_bytes();
+        self.committed_read_bytes += spans.memory_bytes();
         self.committed_reads.insert((position, start_ts), spans);
-        while self.committed_bytes > MAX_COMMITTED_BYTES
+        // Evict the oldest reads. The low-water mark then keeps any transaction from being reordered before them.
+        while self.committed_read_bytes > MAX_COMMITTED_READ_BYTES
             && let Some(((position, _), spans)) = self.committed_reads.pop_first()
         {
-            self.committed_bytes -= spans.memory_bytes();
+            self.committed_read_bytes -= spans.memory_bytes();
             self.low_water_mark = self.low_water_mark.max(position);
         }
     }
 
+    /// Returns whether a transaction other than `writer` has read keys of `notice`, and may have to see its writes.
     fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
         let mut committed = self.committed_reads.range((notice.first_change, Timestamp::ZERO)..);
         self.open_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
@@ -140,12 +143,12 @@ impl State {
 
     /// Makes room for `bytes` more bytes of announced writes (`ReorderNotice`). Evicts the oldest announcements that no
     /// open transaction needs. Returns `false` if that does not free enough.
-    fn make_room(&mut self, bytes: usize) -> bool {
+    fn make_room_for_notice(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed =
                 |notice: &ReorderNotice| self.open_reads.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
             let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
-            self.dropped_notices = self.dropped_notices.max(key.0);
+            self.max_evicted_notice_ts = self.max_evicted_notice_ts.max(key.0);
             self.remove_notice(key);
         }
         true
@@ -163,7 +166,7 @@ pub(crate) struct ConflictTracker {
     state: Mutex<State>,
     /// The highest commit timestamp that a reordered transaction has announced (`ReorderNotice`). A read at or above it
     /// misses no such transaction's writes, and so need not lock `state` to check.
-    newest_notice: AtomicU64,
+    max_notice_commit_ts: AtomicU64,
 }
 
 impl ConflictTracker {
@@ -192,10 +195,10 @@ impl ConflictTracker {
         }
 
         // Raised before the check, so that a read that the check misses waits for the mutex and then sees the notice.
-        self.newest_notice.fetch_max(commit_ts.0, Ordering::SeqCst);
+        self.max_notice_commit_ts.fetch_max(commit_ts.0, Ordering::SeqCst);
         let is_accepted = state.knows_reads_from(notice.first_change)
             && !state.has_conflict(writer, &notice)
-            && state.make_room(notice.writes.memory_bytes());
+            && state.make_room_for_notice(notice.writes.memory_bytes());
 
         if is_accepted {
             state.remove_notice((commit_ts, writer));
@@ -218,7 +221,7 @@ impl ConflictTracker {
         set.snapshot = snapshot;
         set.phase = Phase::Reading;
         state.open_reads.insert(start_ts, Arc::clone(reads));
-        snapshot >= state.dropped_notices
+        snapshot >= state.max_evicted_notice_ts
     }
 
     /// Unregisters an open transaction. If it may have committed, pass its place in the serial order and its reads as
@@ -232,7 +235,7 @@ impl ConflictTracker {
     }
 
     fn has_notice_above(&self, snapshot: Timestamp) -> bool {
-        self.newest_notice.load(Ordering::SeqCst) > snapshot.0
+        self.max_notice_commit_ts.load(Ordering::SeqCst) > snapshot.0
     }
 
     /// Returns whether a read of `range` at `snapshot` would violate serializability. That is so if another transaction
@@ -252,7 +255,7 @@ impl ConflictTracker {
         }
 
         let state = self.state.lock();
-        snapshot < state.dropped_notices
+        snapshot < state.max_evicted_notice_ts
             || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
     }
 

@@ -118,6 +118,8 @@ impl TrackedReads {
         set.spans.add_all(&self.spilled_writes);
         drop(set);
 
+        // A transaction that may have missed the writes of a reordered one must not itself move earlier in the serial
+        // order.
         self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
         spans
     }
@@ -137,6 +139,7 @@ impl Drop for TrackedReads {
         // committed.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();
+            // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
             let position = if phase == Phase::Committing {
                 let last_timestamp = self.client.inner.recent_ts.lock().0;
                 max_commit_ts(last_timestamp)
@@ -187,6 +190,7 @@ impl Client {
 
         let client = self.clone();
         let task = async move {
+            // Reads are set aside before PD is asked, so that their timestamp is later than all of them.
             while client.inner.conflicts.stage_untimestamped_reads() {
                 if let Ok(position) = client.timestamp().await {
                     client.inner.conflicts.timestamp_staged_reads(position);

@@ -23,10 +23,10 @@ use crate::{
 const MAX_PARALLEL_REQUESTS: usize = 16;
 /// Maximum number of retries when a younger transaction's lock blocks the validation of reads: about 800 ms in total.
 /// The limit applies only if the validating transaction holds locks itself, and so could deadlock.
-const MAX_WAITS_FOR_YOUNGER: u32 = 25;
+const MAX_WAITS_FOR_YOUNGER_TXN: u32 = 25;
 /// Maximum number of retries when an older transaction's lock blocks the validation of reads: about 30 ms in total. It
 /// is the lower limit, so that of two transactions that block each other, the younger one fails first.
-const MAX_WAITS_FOR_OLDER: u32 = 5;
+const MAX_WAITS_FOR_OLDER_TXN: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,8 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
-        let validate = |part| self.validate_part(part, validation, false, deadline);
+        let find_first = false;
+        let validate = |part| self.validate_region_spans(part, validation, find_first, deadline);
         stream::iter(parts)
             .map(validate)
             .buffer_unordered(MAX_PARALLEL_REQUESTS)
@@ -71,7 +72,8 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
-        let validate = |part| self.validate_part(part, validation, true, deadline);
+        let find_first = true;
+        let validate = |part| self.validate_region_spans(part, validation, find_first, deadline);
         let changes: Vec<_> =
             stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL_REQUESTS).try_collect().await?;
         Ok(changes.into_iter().flatten().min())
@@ -97,7 +99,7 @@ impl Client {
 
     /// Validates spans that are expected to lie in one region. Uses several requests if the region has been split
     /// meanwhile. With `find_first`, a change is no error, and the earliest one is returned with its key.
-    async fn validate_part(
+    async fn validate_region_spans(
         &self,
         mut spans: Vec<KeyRange>,
         validation: ValidationParams,
@@ -149,6 +151,8 @@ impl Client {
                     spans = spans.iter().filter_map(|span| span.intersect(&unchecked_range)).collect();
                 }
                 Some(KeyErrorClass::Locked(lock)) => {
+                    // A prepared transaction may hold its lock for long. It is forced to commit later than this one,
+                    // and ignored.
                     if validation.may_push_prepared
                         && self.push_if_prepared(&lock, validation.commit_ts, deadline).await?
                     {
@@ -156,9 +160,11 @@ impl Client {
                         continue;
                     }
 
+                    // Waiting while holding locks could deadlock, so the waits are limited, and the younger transaction
+                    // fails first.
                     wait_count += 1;
                     let max_waits =
-                        if lock.start_ts < start_ts.0 { MAX_WAITS_FOR_OLDER } else { MAX_WAITS_FOR_YOUNGER };
+                        if lock.start_ts < start_ts.0 { MAX_WAITS_FOR_OLDER_TXN } else { MAX_WAITS_FOR_YOUNGER_TXN };
                     if validation.holds_locks && wait_count > max_waits {
                         return Err(Error::ReadConflict { key: lock.key });
                     }

@@ -10,12 +10,12 @@ const STATEMENT_HASH_SLOTS: usize = 1024;
 /// off. So a statement speculates while two of three attempts succeed, and otherwise about once in this many runs.
 const FAILURE_PENALTY: u8 = 16;
 /// The highest penalty with which a statement still speculates.
-const MAX_PENALTY: u8 = 2 * FAILURE_PENALTY;
+const MAX_PENALTY_TO_SPECULATE: u8 = 2 * FAILURE_PENALTY;
 /// The number of commits, and of pushed commit indexes, that are remembered.
-const MAX_COMMITS: usize = 32;
+const MAX_REMEMBERED_COMMITS: usize = 32;
 
 pub(crate) struct SpeculationHistory {
-    penalties: [u8; STATEMENT_HASH_SLOTS],
+    statement_penalties: [u8; STATEMENT_HASH_SLOTS],
     /// The start timestamps of committed transactions whose locks this node's replicas may still have.
     commits: VecDeque<u64>,
     /// The highest commit timestamp of those transactions.
@@ -27,7 +27,7 @@ pub(crate) struct SpeculationHistory {
 impl Default for SpeculationHistory {
     fn default() -> Self {
         SpeculationHistory {
-            penalties: [0; STATEMENT_HASH_SLOTS],
+            statement_penalties: [0; STATEMENT_HASH_SLOTS],
             commits: VecDeque::new(),
             max_commit_ts: Timestamp::ZERO,
             pushed_indexes: VecDeque::new(),
@@ -38,13 +38,13 @@ impl Default for SpeculationHistory {
 impl SpeculationHistory {
     /// Counts a run of the statement with this hash, and returns whether it should speculate.
     pub(super) fn should_speculate(&mut self, statement: u64) -> bool {
-        let penalty = &mut self.penalties[statement as usize % STATEMENT_HASH_SLOTS];
+        let penalty = &mut self.statement_penalties[statement as usize % STATEMENT_HASH_SLOTS];
         *penalty = penalty.saturating_sub(1);
-        *penalty <= MAX_PENALTY
+        *penalty <= MAX_PENALTY_TO_SPECULATE
     }
 
     pub(super) fn record_outcome(&mut self, statement: u64, is_valid: bool) {
-        let penalty = &mut self.penalties[statement as usize % STATEMENT_HASH_SLOTS];
+        let penalty = &mut self.statement_penalties[statement as usize % STATEMENT_HASH_SLOTS];
         *penalty = if is_valid {
             penalty.saturating_sub(FAILURE_PENALTY / 2)
         } else {
@@ -54,12 +54,12 @@ impl SpeculationHistory {
 
     pub(crate) fn record_commit(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
         self.max_commit_ts = self.max_commit_ts.max(commit_ts);
-        self.commits.truncate(MAX_COMMITS - 1);
+        self.commits.truncate(MAX_REMEMBERED_COMMITS - 1);
         self.commits.push_front(start_ts.0);
     }
 
     pub(crate) fn record_pushed_index(&mut self, region: RegionId, index: LogIndex) {
-        self.pushed_indexes.truncate(MAX_COMMITS - 1);
+        self.pushed_indexes.truncate(MAX_REMEMBERED_COMMITS - 1);
         self.pushed_indexes.push_front((region, index));
     }
 

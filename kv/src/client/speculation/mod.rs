@@ -106,7 +106,8 @@ impl Speculation {
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
         self.txn.inner.state.lock().speculation = None;
-        self.txn.client().speculation_history().record_outcome(self.statement, false);
+        let is_valid = false;
+        self.txn.client().speculation_history().record_outcome(self.statement, is_valid);
         self.txn.roll_back_to(&self.savepoint).await?;
 
         // A guard without a lock or a write would fail the commit.
@@ -128,6 +129,7 @@ impl super::Client {
     pub fn should_speculate(&self, statement: u64, key: &[u8]) -> bool {
         let route = self.inner.regions.read().locate(key);
         let store = self.inner.rpc.local_store();
+        // A speculation reads this node's replicas, so it cannot succeed in a region that has none here.
         route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
             && self.speculation_history().should_speculate(statement)
     }
@@ -157,7 +159,7 @@ impl Txn {
     }
 
     /// Runs `change` on the log. If it returns `None`, the speculation fails.
-    fn with_log<T>(&self, change: impl FnOnce(&mut SpeculationLog) -> Option<T>) -> Result<T, Error> {
+    fn update_speculation_log<T>(&self, change: impl FnOnce(&mut SpeculationLog) -> Option<T>) -> Result<T, Error> {
         let mut state = self.state()?;
         let log = state.speculation.as_mut().filter(|log| !log.has_failed).ok_or_else(misspeculation)?;
         let result = change(log);
@@ -170,7 +172,7 @@ impl Txn {
     pub fn defer_locks(&self, keys: &[Bytes], lock: &RowLock, assumed_row: Option<bool>) -> Result<(), Error> {
         // The rows of system tables are queues, whose users rely on waiting.
         let is_user_key = |key: &Bytes| user_table(key).is_some();
-        self.with_log(|log| {
+        self.update_speculation_log(|log| {
             let RowLock { mode, absent, .. } = *lock;
             log.locks.extend(keys.iter().map(|key| DeferredLock { key: key.clone(), mode, absent, assumed_row }));
             log.label.clone_from(&lock.label);
@@ -202,13 +204,15 @@ impl Txn {
     ) -> Result<Reply, Error> {
         let client = self.client();
         let progress = self.replica_progress(route);
+        // The replica may lag behind this node's own commits. To see them, the read waits for the commit index that the
+        // leader has last sent, and treats their remaining locks as committed.
         let (pushed_index, commits) = {
             let history = client.speculation_history();
             (history.pushed_index(route.region.id).unwrap_or_default(), history.commits())
         };
 
         // The region is recorded before its first read, so that the validation covers all writes from that index on.
-        let index = self.with_log(|log| {
+        let index = self.update_speculation_log(|log| {
             let progress = progress?;
             log.reads_follow_locks |= log.has_snapshot_after_lock;
             let replica =
@@ -220,7 +224,8 @@ impl Txn {
         })?;
 
         let reply = client.read_at_index(route, index, body.clone(), commits, deadline).await;
-        self.with_log(|log| {
+        // Record which keys the result depends on. A statement that reads too much is not worth speculating on.
+        self.update_speculation_log(|log| {
             let (spans, bytes) = spans_read(body, reply.as_ref()?.response.body.as_ref()?)?;
             log.reads.get_mut(&route.region.id)?.spans.extend(spans);
             log.read_bytes += bytes;
@@ -241,8 +246,8 @@ fn spans_read(request: Body, response: &kv_response::Body) -> Option<(Vec<wire::
             // The result depends only on the keys that were scanned.
             request.spans.truncate(response.pages.len());
             for (span, page) in request.spans.iter_mut().zip(&response.pages).filter(|(_, page)| page.more) {
-                let unread_border = if request.reverse { &mut span.start_key } else { &mut span.end_key };
-                *unread_border = page.resume_key.clone();
+                let unread_bound = if request.reverse { &mut span.start_key } else { &mut span.end_key };
+                *unread_bound = page.resume_key.clone();
             }
             Some((request.spans, response.rows.len()))
         }

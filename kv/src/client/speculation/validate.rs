@@ -16,7 +16,7 @@ use super::{DeferredLock, Speculation, SpeculationLog};
 use crate::{
     Instant,
     client::{
-        OnLocked, Route, RowLock, backoff::attempt_timeout_after, read::snapshot::LazyReadTs, route::AttemptOutcome,
+        OnLocked, Route, RowLock, backoff::FIRST_ATTEMPT_TIMEOUT, read::snapshot::LazyReadTs, route::AttemptOutcome,
     },
     planted::Planted,
     row_locks::{LockScope, is_leased_mode},
@@ -64,15 +64,19 @@ impl Speculation {
             let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
             let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
 
+            // The commit uses this timestamp as its lower bound. It follows all reads, so PD need not be asked again.
             if let Some(Ok(floor)) = floor {
                 inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
                 inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
             }
-            client.speculation_history().record_outcome(self.statement, true);
+            let is_valid = true;
+            client.speculation_history().record_outcome(self.statement, is_valid);
             true
         })
     }
 
+    /// Takes the row locks that the statement has deferred, and checks that its reads are still current. Returns `None`
+    /// if either fails.
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
         let client = self.txn.client();
         let mut groups = Vec::new();
@@ -85,11 +89,13 @@ impl Speculation {
             }
         }
 
+        // Row locks expire without heartbeats.
         if !groups.is_empty() {
             self.txn.keep_alive();
         }
         let store_count = self.validate_at_stores(log, &groups).await?;
 
+        // The statement may have assumed that a key has a row, or has none, without reading it. The grants tell.
         let is_as_assumed = |lock: &DeferredLock| {
             lock.assumed_row.is_none() || lock.assumed_row == self.txn.locked_key_has_row(&lock.key)
         };
@@ -122,12 +128,13 @@ impl Speculation {
         let route = Route { known_leader: true, ..route.clone() };
         let sent_at = client.inner.clock.now();
         let AttemptOutcome::Answer(reply) =
-            client.send_once(&route, body, attempt_timeout_after(0), client.deadline()).await
+            client.send_once(&route, body, FIRST_ATTEMPT_TIMEOUT, client.deadline()).await
         else {
             return None;
         };
         let kv_response::Body::Speculation(response) = reply.response.body? else { return None };
 
+        // The store has granted nothing, so there will be nothing to release.
         if response.locks.is_empty() {
             let mut state = self.txn.state().ok()?;
             for key in groups.iter().flat_map(|group| &group.keys) {
@@ -150,6 +157,8 @@ impl Speculation {
         let mut request =
             SpeculationRequest { max_commit_ts, reads_follow_locks: log.reads_follow_locks, ..Default::default() };
 
+        // With each region's reads goes the state of the replica that served them, so that the leader can look for
+        // later writes.
         for reads in log.reads.values().filter(|reads| reads.route.store == store) {
             let progress = self.txn.replica_progress(&reads.route)?;
             let replica =
@@ -167,6 +176,8 @@ impl Speculation {
         Some(request)
     }
 
+    /// Records the granted locks of `group` in the transaction. Returns `None` if one is missing, or an earlier one was
+    /// lost.
     fn record_grant(&self, group: &LockGroup, grant: LockRowsResponse, sent_at: Instant) -> Option<()> {
         if grant.rows.len() != group.keys.len() || grant.rows.iter().any(|row| row.skipped) {
             return None;

@@ -239,6 +239,7 @@ impl Txn {
             return Ok(());
         }
 
+        // A speculative statement may have to run again, and so must not store any writes.
         self.state()?.forbid_speculation()?;
         if is_full { self.spill().await } else { Box::pin(self.spill_in_background()).await }
     }
@@ -298,12 +299,14 @@ impl Txn {
         self.send_in_background(batch)
     }
 
+    /// Prewrites `batch` in a background task. `finish_batch` collects the result.
     fn send_in_background(&self, (batch, locks_guard): InFlightSpill) -> Result<(), Error> {
         let (mut sender, receiver) = oneshot::channel();
         if let Some(spilled) = &mut self.state()?.spill_state {
             spilled.flush = Some(receiver.shared());
         }
 
+        // The task stops early if the transaction ends, which drops the receiver.
         let task = async move {
             let result = match select(sender.cancellation(), locks_guard.prewrite_batch(&batch).boxed()).await {
                 Either::Left(_) => return,
@@ -319,6 +322,8 @@ impl Txn {
     /// batch. An error ends the transaction.
     async fn advance_batch(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_batch().await?;
+        // Index entries ("covered" keys) rely on their rows' conflict checks. A new timestamp for their own check keeps
+        // the earlier commits of other transactions from conflicting with them.
         let has_covered = self.state()?.buffer.has_covered();
         let covered_check_ts = if has_covered {
             self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?
@@ -459,12 +464,15 @@ impl Txn {
             let floor = self.inner.client.timestamp().await?;
             let max_locked_commit_ts = spilled.max_locked_commit_ts;
 
+            // The conflict tracker needs the written keys, of which the client only knows one range for each index.
             if let Some(tracked) = &mut tracked {
                 for (first, last) in locks_guard.extents.lock().values() {
                     tracked.spilled_writes.add(&KeyRange::new(first.clone(), prefix_range(last).end));
                 }
             }
 
+            // All keys are already locked at the stores, so the commit is given no mutation but that of the primary
+            // key.
             let reads = SerializableReads {
                 max_locked_commit_ts,
                 ..SerializableReads::new(self, tracked, &[], &unwritten_locks)
@@ -657,6 +665,7 @@ impl SpilledLocksGuard {
         let timeout = write_timeout(key_count, backoff.attempt_timeout());
         let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
         let is_lost = matches!(attempt, AttemptOutcome::Lost(_));
+        // A large write may be slow under load, so its first few timeouts do not use up the deadline.
         if key_count >= LARGE_WRITE_KEYS {
             *deadline = client.renew_deadline(*deadline, &attempt, backoff);
         }
@@ -667,6 +676,7 @@ impl SpilledLocksGuard {
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
             return Err(wrong_answer("prewrite"));
         };
+        // A store that also serves short transactions asks for smaller requests.
         self.is_paced.store(response.is_paced, Ordering::Relaxed);
         Ok(PrewriteAttempt::Answered(response))
     }
@@ -770,7 +780,8 @@ impl Client {
             loop {
                 let deadline = self.deadline();
                 let body = |part: KeyRange| request((&part).into());
-                let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
+                let reverse = false;
+                let (part, reply) = self.call_clipped(&rest, reverse, ReadSource::Leader, deadline, body).await?;
 
                 let (error, resume_key) = answer(reply)?;
                 if let Some(error) = error {

@@ -106,6 +106,8 @@ impl Txn {
         })
     }
 
+    /// Writes the transaction's buffered writes, its row locks and a lock on the key `name` to the stores, so that they
+    /// outlive this client.
     async fn store_locks(&self, name: Bytes) -> Result<PreparingTxn, Error> {
         if self.write_count() == 0 {
             // A serializable transaction without writes keeps the position of its snapshot, and ends here.
@@ -119,6 +121,7 @@ impl Txn {
         // The ranges come first, because the spill leaves only one range for each index.
         let lock_ranges = self.lock_ranges().await?;
         self.spill().await?;
+        // The remaining row locks exist only in their leaders' memory, and must survive a restart too.
         if let Some((batch, guard)) = self.begin_durable_row_locks()? {
             guard.prewrite_batch(&batch).await?;
         }
@@ -128,6 +131,7 @@ impl Txn {
             (state.spill_state.take().ok_or(Error::Aborted)?, state.reads.take())
         };
         let is_serializable = tracked.is_some();
+        // No read is exempt from the validation, so the written and locked keys are not passed.
         let reads = SerializableReads::new(self, tracked, &[], &[]);
 
         let prepared = PreparedTxn {
@@ -165,6 +169,7 @@ impl Txn {
         let state = &mut *guard;
         let locks = &state.locks;
         let rows = Vec::from_iter(locks.locked_keys());
+        // An anchor stands for many merged shared locks. Their keys are no longer known here, so they cannot be stored.
         if rows.iter().any(|row| locks.is_anchor(row)) {
             let limit = self.inner.client.inner.config.spill_rows;
             return Err(Error::TooLarge(format!("a prepared transaction has at most {limit} shared row locks")));
@@ -173,6 +178,7 @@ impl Txn {
         let Some(spilled) = state.spill_state.as_mut().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let mutation = |row: &&Bytes| Some(durable_row_lock::mutation(Bytes::clone(row), locks.mode(row)?));
         let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
+        // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
         let stored_keys =
             mutations.iter().map(|write| durable_row_lock::key(&write.key, &write.value, self.start_ts()));
         let stored_keys = Vec::from_iter(stored_keys);
@@ -252,10 +258,14 @@ impl Client {
     pub fn prepared_state<'a>(&'a self, txn: &'a PreparedTxn) -> BoxFuture<'a, Result<PreparedState, Error>> {
         Box::pin(async move {
             let now = self.timestamp().await?;
-            let status = self.check_txn_status(&txn.primary, txn.start_ts, now, None, true, self.deadline()).await?;
+            let rollback_if_absent = true;
+            let status = self
+                .check_txn_status(&txn.primary, txn.start_ts, now, None, rollback_if_absent, self.deadline())
+                .await?;
             Ok(match status {
                 TxnOutcome::Committed(commit_ts) => PreparedState::Ended(Some(commit_ts)),
                 TxnOutcome::RolledBack => PreparedState::Ended(None),
+                // Preparing gives the primary lock a practically endless TTL.
                 TxnOutcome::Alive(time_left) if time_left > PREPARED_TTL_THRESHOLD => PreparedState::Prepared,
                 TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => PreparedState::Preparing,
             })
@@ -324,6 +334,7 @@ impl Client {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
+            // A prepared transaction has written all its locks ahead of the commit, which marks them as spilled.
             if !lock.spilled {
                 return Ok(false);
             }

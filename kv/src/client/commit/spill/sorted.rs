@@ -72,6 +72,7 @@ impl Txn {
         self.spill().await?;
         let _spill_permit = self.inner.spill_mutex.lock().await;
 
+        // The empty write fails if the transaction cannot write, and yields the sequence number for these rows.
         let mut generation = 0;
         self.write_to_buffer(|buffer| {
             generation = buffer.next_generation();
@@ -105,11 +106,13 @@ impl Txn {
 }
 
 impl SpilledLocksGuard {
+    /// Prewrites the rows of `part`, and leaves those that the stores have skipped in its `skipped_rows`.
     pub(super) async fn prewrite_sorted(&self, batch: &SpillBatch, part: &SortedPart) -> Result<(), Error> {
         let skipped = Mutex::default();
         let mut requests = Vec::new();
         let mut rest = part.rows.clone();
         while rest.first_key().is_some() {
+            // Rows that must be locked in key order stay in one piece, whose requests are sent one after the other.
             let (rows, later_rows) = match part.order {
                 LockOrder::Any => rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES),
                 LockOrder::Ascending => (rest, SortedRun::default()),
