@@ -40,6 +40,8 @@ impl Reader<'_> {
         let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
+            // A spilled lock, which a large transaction wrote before COMMIT, is tested at the highest timestamp, so
+            // that it counts however far its commit was pushed.
             if !lock::is_rollback(cursor.value())
                 && let LockCfRecord::Lock(lock) = lock::decode(cursor.key(), cursor.value())?
                 && lock.start_ts != own_start_ts
@@ -67,7 +69,7 @@ impl Reader<'_> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         let mut key = Vec::new();
-        let mut seek_to = Vec::new();
+        let mut seek_key_buffer = Vec::new();
         let mut steps = 0;
         while is_valid {
             let Some((user_key, commit_ts)) = codec::split_versioned(cursor.key()) else {
@@ -102,13 +104,13 @@ impl Reader<'_> {
                 cursor.next()?
             } else if commit_ts > until {
                 steps = 0;
-                codec::versioned_into(&mut seek_to, &key, until);
-                cursor.seek(&seek_to)?
+                codec::versioned_into(&mut seek_key_buffer, &key, until);
+                cursor.seek(&seek_key_buffer)?
             } else if commit_ts <= since {
                 // Seek past the key's oldest possible version.
-                codec::versioned_into(&mut seek_to, &key, Timestamp::ZERO);
-                seek_to.push(0);
-                cursor.seek(&seek_to)?
+                codec::versioned_into(&mut seek_key_buffer, &key, Timestamp::ZERO);
+                seek_key_buffer.push(0);
+                cursor.seek(&seek_key_buffer)?
             } else {
                 cursor.next()?
             };

@@ -79,7 +79,7 @@ impl Reader<'_> {
         let mut cursor = self.snapshot.cursor(Cf::Lock, &start, &end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
-            if is_record(cursor.key(), cursor.value()) {
+            if is_durable_lock_record(cursor.key(), cursor.value()) {
                 let lock = lock::expect_lock(cursor.key(), cursor.value())?;
                 if lock.row_lock_mode().is_some_and(|held_mode| conflicts(held_mode, mode)) {
                     return Ok(Some(lock));
@@ -94,13 +94,13 @@ impl Reader<'_> {
     pub(crate) fn has_durable_locks(&self, range: &KeyRange) -> Result<bool, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
-        while is_valid && !is_record(cursor.key(), cursor.value()) {
+        while is_valid && !is_durable_lock_record(cursor.key(), cursor.value()) {
             is_valid = cursor.next()?;
         }
         Ok(is_valid)
     }
 }
 
-fn is_record(key: &[u8], record: &[u8]) -> bool {
+fn is_durable_lock_record(key: &[u8], record: &[u8]) -> bool {
     lock::start_ts_of(record).is_some_and(|owner| row_of(key, owner).is_some())
 }

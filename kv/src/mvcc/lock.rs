@@ -195,6 +195,7 @@ fn version_offset(primary_len: usize) -> usize {
 
 /// Encodes what the locks of a two-phase prewrite have in common as entries of a run: all fields before the generation.
 pub fn run_header(request: &PrewriteRequest) -> Vec<u8> {
+    // A nonzero `spill` numbers a batch that a large transaction writes before its COMMIT.
     let mut out = vec![FORMAT_VERSION, if request.spill > 0 { RUN_ENTRY_FLAG | SPILLED_FLAG } else { RUN_ENTRY_FLAG }];
     out.put_u64(request.start_ts);
     out.put_u64(request.ttl_ms);
@@ -268,6 +269,7 @@ pub fn expect_lock(key: &[u8], record: &[u8]) -> Result<Lock, MvccError> {
     decode_lock(record).ok_or_else(|| MvccError::corrupt(key, "lock record does not decode"))
 }
 
+/// Decodes a lock in one of the formats at the top of this file. Returns `None` if the record is malformed.
 fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     if record.len() < HEADER_LEN || record.get_u8() != FORMAT_VERSION {
         return None;
@@ -288,6 +290,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     let min_commit_ts = Timestamp(record.get_u64());
     let primary = take_key(&mut record)?;
 
+    // An entry of a run (one record that locks many keys) has its write in the form of the future version record.
     if is_run_entry {
         let spill = record.try_get_u64().ok()?;
         let generation = record.try_get_u64().ok()?;
@@ -310,6 +313,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         });
     }
 
+    // The optional parts follow in a fixed order, each only if its flag is set. The rest is the value.
     let secondaries = if is_async {
         let count = record.try_get_u32().ok()?;
         Some((0..count).map(|_| take_key(&mut record)).collect::<Option<Vec<Bytes>>>()?)

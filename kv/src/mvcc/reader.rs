@@ -181,6 +181,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
 
+        // The key's lock is either an entry of a run (one record that locks many keys), or a record of its own.
         if let Some((run, entry)) = self.run_lookup.borrow_mut().find(key)? {
             let mut record = Vec::new();
             run.value_into(entry, &mut record);
@@ -253,6 +254,7 @@ impl<'a> Reader<'a> {
 
         let mut newest_ts = Timestamp::ZERO;
         let mut value = None;
+        // Versions come newest first. The search passes those that only record a lock, because they have no value.
         self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest_ts = newest_ts.max(commit_ts);
             if version.kind == WriteKind::Put {
@@ -302,6 +304,7 @@ impl<'a> Reader<'a> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         for key in keys {
+            // Move the cursor to the key's newest version: by a few cheap steps, and then by a seek.
             let mut steps = 0;
             while is_valid && cursor.key() < key {
                 steps += 1;
@@ -387,6 +390,7 @@ impl<'a> Reader<'a> {
         to: Timestamp,
         mut visit: impl FnMut(Timestamp, Version<'_>) -> bool,
     ) -> Result<(), MvccError> {
+        // An engine key ends with the inverted timestamp, so that newer versions sort first.
         let engine_key = |ts: Timestamp| {
             let mut engine_key = SmallVec::<[u8; 128]>::from_slice(key);
             engine_key.extend_from_slice(&(!ts.0).to_be_bytes());

@@ -9,7 +9,7 @@
 //!   a@99 a@98 … a@6 a@5 b@8      read at 5: STEPS_BEFORE_SEEK steps, then a seek to a@5
 //! ```
 //!
-//! Rows are read in small batches (windows), and the lock cursor is limited to the key range of the current one. The
+//! Rows are read in small batches, and the lock cursor is limited to the key range of the current one. The
 //! reason: a large committed transaction leaves its deleted locks as engine tombstones, and a cursor steps over these
 //! until it finds a live lock. Without the limit, every page would step over the tombstones of all later pages.
 
@@ -31,9 +31,9 @@ use super::{
 pub(crate) const STEPS_BEFORE_SEEK: usize = 8;
 /// Maximum number of rows that a scan reads before it checks their locks. Each such batch opens a new lock cursor,
 /// which costs about as much as reading a few rows.
-const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
+const MAX_BATCH_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
 /// Maximum bytes of rows that are read before their locks are checked, so that they stay in the CPU cache.
-const WINDOW_BYTES: u64 = 64 << 10;
+const MAX_BATCH_BYTES: u64 = 64 << 10;
 /// Maximum number of records examined for one page of results. Bounds the response time of a scan over deleted rows.
 pub(super) const MAX_VISITED_RECORDS: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
@@ -109,9 +109,9 @@ pub fn scan_page(
         let own_key = own_write.as_ref().map(|(key, _)| key.as_ref());
         let Some(next_key) = own_key.or(row_key) else {
             // The batch is used up: end the page, or read the next batch.
-            let Some(border) = batch.resume_key() else { return Ok((PageEnd::Done, rows)) };
+            let Some(boundary) = batch.resume_key() else { return Ok((PageEnd::Done, rows)) };
             if is_full || versions.visited_records + locks.visited_records >= MAX_VISITED_RECORDS {
-                return Ok((PageEnd::More(border), rows));
+                return Ok((PageEnd::More(boundary), rows));
             }
             batch.advance(&mut versions, spec.limit - rows, spec.max_bytes - bytes)?;
             locks.seek_range(snapshot, &batch.range)?;
@@ -181,8 +181,8 @@ impl RowBatch {
         self.rows.clear();
         self.position = 0;
 
-        let max_rows = rows_left.min(WINDOW_ROWS);
-        let max_bytes = bytes_left.min(WINDOW_BYTES);
+        let max_rows = rows_left.min(MAX_BATCH_ROWS);
+        let max_bytes = bytes_left.min(MAX_BATCH_BYTES);
         while versions.has_key {
             if let Some(value) = versions.value() {
                 self.bytes.extend_from_slice(&versions.key);
@@ -209,19 +209,19 @@ impl RowBatch {
         }
 
         // Split the range between this batch and the next.
-        let border = Bytes::copy_from_slice(if versions.spec.reverse { &self.last_key } else { &versions.key });
-        let lower = KeyRange::new(rest.start, border.clone());
-        let upper = KeyRange::new(border.clone(), rest.end);
+        let boundary = Bytes::copy_from_slice(if versions.spec.reverse { &self.last_key } else { &versions.key });
+        let lower = KeyRange::new(rest.start, boundary.clone());
+        let upper = KeyRange::new(boundary.clone(), rest.end);
         let (range, rest) = if versions.spec.reverse { (upper, lower) } else { (lower, upper) };
         self.range = range;
-        self.remaining_range = Some((rest, border));
+        self.remaining_range = Some((rest, boundary));
         Ok(())
     }
 
     /// Returns the key at which to resume if the scan stops after this batch of rows, or `None` at the end of the
     /// range.
     fn resume_key(&self) -> Option<Bytes> {
-        self.remaining_range.as_ref().map(|(_, border)| border.clone())
+        self.remaining_range.as_ref().map(|(_, boundary)| boundary.clone())
     }
 
     fn key_offset(&self) -> usize {
@@ -284,7 +284,7 @@ struct VersionScanner<'a> {
     /// In a reverse scan, a copy of the visible value. The cursor moves from old to new versions, so it has already
     /// passed the visible version when it finds the first one that is too new.
     value_copy: Vec<u8>,
-    seek_to: Vec<u8>,
+    seek_key_buffer: Vec<u8>,
     visited_records: usize,
 }
 
@@ -301,7 +301,7 @@ impl<'a> VersionScanner<'a> {
             is_visible: false,
             value_start: 0,
             value_copy: Vec::new(),
-            seek_to: Vec::new(),
+            seek_key_buffer: Vec::new(),
             visited_records: 0,
         };
         versions.advance()?;
@@ -327,7 +327,7 @@ impl<'a> VersionScanner<'a> {
         if was_visible && !self.spec.reverse {
             self.step()?;
         }
-        self.has_key = if self.spec.reverse { self.advance_back()? } else { self.advance_forward()? };
+        self.has_key = if self.spec.reverse { self.advance_backward()? } else { self.advance_forward()? };
         Ok(())
     }
 
@@ -341,6 +341,7 @@ impl<'a> VersionScanner<'a> {
             return Ok(false);
         }
 
+        // Versions come newest first. Pass those above the snapshot, and those that only record a lock.
         let mut steps = 0;
         loop {
             let commit_ts = self.timestamp()?;
@@ -374,18 +375,19 @@ impl<'a> VersionScanner<'a> {
             self.step()?;
         }
 
+        // The key has many versions, so seek past its oldest possible one, which has timestamp zero.
         if self.is_on_key() {
-            codec::versioned_into(&mut self.seek_to, &self.key, Timestamp::ZERO);
-            self.seek_to.push(0);
+            codec::versioned_into(&mut self.seek_key_buffer, &self.key, Timestamp::ZERO);
+            self.seek_key_buffer.push(0);
             self.visited_records += 1;
-            self.is_valid = self.cursor.seek(&self.seek_to)?;
+            self.is_valid = self.cursor.seek(&self.seek_key_buffer)?;
         }
         Ok(())
     }
 
     /// Moves a reverse scan to its next key, and finds that key's visible version. The cursor starts on the key's
     /// oldest version, and ends on the oldest version of the preceding key. Returns `false` at the end of the range.
-    fn advance_back(&mut self) -> Result<bool, MvccError> {
+    fn advance_backward(&mut self) -> Result<bool, MvccError> {
         if !self.enter_key()? {
             return Ok(false);
         }
@@ -476,9 +478,9 @@ impl<'a> VersionScanner<'a> {
     }
 
     fn seek_visible(&mut self) -> Result<(), MvccError> {
-        codec::versioned_into(&mut self.seek_to, &self.key, self.spec.read_ts);
+        codec::versioned_into(&mut self.seek_key_buffer, &self.key, self.spec.read_ts);
         self.visited_records += 1;
-        self.is_valid = self.cursor.seek(&self.seek_to)?;
+        self.is_valid = self.cursor.seek(&self.seek_key_buffer)?;
         Ok(())
     }
 
@@ -595,14 +597,15 @@ impl<'a> LockScanner<'a> {
         let Some((user_key, _)) = codec::split_versioned(self.cursor.key()) else {
             return Err(MvccError::corrupt(self.cursor.key(), "too short for a rollback record"));
         };
+        // A rollback record's key is the user key plus a timestamp. Seek past all of this key's rollback records.
         self.is_valid = if self.spec.reverse {
             let user_key = user_key.to_vec();
             self.cursor.seek_for_prev(&user_key)?
         } else {
-            let mut seek_to = Vec::with_capacity(user_key.len() + codec::TS_LEN + 1);
-            codec::versioned_into(&mut seek_to, user_key, Timestamp::ZERO);
-            seek_to.push(0);
-            self.cursor.seek(&seek_to)?
+            let mut seek_key_buffer = Vec::with_capacity(user_key.len() + codec::TS_LEN + 1);
+            codec::versioned_into(&mut seek_key_buffer, user_key, Timestamp::ZERO);
+            seek_key_buffer.push(0);
+            self.cursor.seek(&seek_key_buffer)?
         };
         Ok(())
     }
@@ -665,8 +668,8 @@ mod tests {
                 rows += page.1;
                 pages += 1;
                 match page.0 {
-                    PageEnd::More(border) if reverse => range.end = border,
-                    PageEnd::More(border) => range.start = border,
+                    PageEnd::More(boundary) if reverse => range.end = boundary,
+                    PageEnd::More(boundary) => range.start = boundary,
                     end => break assert_eq!(end, PageEnd::Done),
                 }
             }
@@ -697,14 +700,14 @@ mod tests {
                     ScanSpec { read_ts: Timestamp(9), limit: 10, max_bytes: u64::MAX, reverse, changed_after: None };
                 let (end, rows) = scan_page(&snapshot, &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
                 assert_eq!(rows, 10);
-                let PageEnd::More(border) = end else {
+                let PageEnd::More(boundary) = end else {
                     assert_eq!((end, page), (PageEnd::Done, 9));
                     continue;
                 };
 
                 let KeyRange { start, end } = range;
-                let before = KeyRange::new(start, border.clone());
-                let behind = KeyRange::new(border, end);
+                let before = KeyRange::new(start, boundary.clone());
+                let behind = KeyRange::new(boundary, end);
                 let (page_range, rest) = if reverse { (behind, before) } else { (before, behind) };
 
                 // Together, the lock cursors that were opened must cover exactly the key range of this page of results.

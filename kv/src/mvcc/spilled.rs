@@ -139,6 +139,7 @@ impl Lock {
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
 
+        // The newest write that remains becomes the current one. If none remains, the key stays locked but unchanged.
         let mut earlier = spilled.earlier.clone();
         earlier.retain(|earlier| earlier.generation <= keep);
         let newest_write =

@@ -50,6 +50,7 @@ impl<'a> VersionCursor<'a> {
 
     /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
+        // Try cheap steps before a seek. Once seeks have become the rule, most calls try only one step.
         let is_ahead = self.last_seek_key.as_deref().is_some_and(|last_seek_key| last_seek_key <= target);
         let max_steps =
             if self.seeks % SEEKS_PER_DENSITY_PROBE < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS_BEFORE_SEEK };

@@ -62,7 +62,7 @@ const CONTENDED_EXPIRY_CHECK_INTERVAL: std::time::Duration = std::time::Duration
 
 /// How many recent region splits a store remembers. If a split is forgotten, row locks granted before it can no longer
 /// be verified in the new region.
-const MAX_SPLITS: usize = 4096;
+const MAX_REMEMBERED_SPLITS: usize = 4096;
 
 /// The region and leader term in which a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ struct RowLockState {
     /// The waiting lock requests, in arrival order.
     queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.
-    refreshed_at: Instant,
+    expiry_checked_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -253,6 +253,8 @@ impl RowLocks {
             }
         };
 
+        // Record the row with its owner, for release and expiry. Requests may arrive out of order, so the expiry time
+        // and the count of downgrades only grow.
         let entry = self.owners.entry(owner).or_insert_with(|| Owner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.label = label;
@@ -309,6 +311,7 @@ impl RowLocks {
                 self.remove_holders_and_waiters(key, |lock| lock.owner == owner, &mut grants);
             }
         }
+        // A pack (many shared locks held as one) ends with the lock that stands for it, which may be among `keys`.
         self.drop_packs(owner);
         grants
     }
@@ -434,6 +437,7 @@ impl RowLocks {
         scope: LockScope,
         now: Instant,
     ) -> Option<Timestamp> {
+        // The row may be in a pack: many shared locks held as one, which have no entries in `rows`.
         if let Some((packer, _)) = self.blocking_pack(key, owner, mode, scope, now) {
             return Some(packer);
         }
@@ -458,7 +462,7 @@ impl RowLocks {
     /// Records that the region `child` was split off `parent`, which this store leads. `child.term` is the term of the
     /// new region's first leader.
     pub fn split(&mut self, parent: LockScope, child: LockScope) {
-        if self.splits.len() == MAX_SPLITS {
+        if self.splits.len() == MAX_REMEMBERED_SPLITS {
             self.splits.pop_front();
         }
         self.splits.push_back((parent, child));
@@ -495,14 +499,15 @@ impl RowLocks {
     fn remove_expired(&mut self, key: &Bytes, scope: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
+        // The check is costly for a row with many waiters, so it is rate-limited, unless a holder is from another term.
         let is_crowded = row.holders.len() + row.queue.len() > CONTENDED_ROW_THRESHOLD;
         if is_crowded
-            && now.since(row.refreshed_at) < CONTENDED_EXPIRY_CHECK_INTERVAL
+            && now.since(row.expiry_checked_at) < CONTENDED_EXPIRY_CHECK_INTERVAL
             && !row.holders.iter().any(is_stale)
         {
             return;
         }
-        row.refreshed_at = now;
+        row.expiry_checked_at = now;
 
         let is_expired = |lock: &LockHolder| self.owners.get(&lock.owner).is_none_or(|entry| entry.expires_at <= now);
         let void_holders: Vec<Timestamp> =
@@ -530,6 +535,7 @@ impl RowLocks {
         self.grant_waiters(key, grants);
     }
 
+    /// Removes `key` from the owner's rows. Also drops the owner if that was its last, and the pack that `key` anchors.
     fn remove_owner_key(&mut self, owner: Timestamp, key: &Bytes) {
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.keys.remove(key);
@@ -540,6 +546,7 @@ impl RowLocks {
         self.drop_packs(owner);
     }
 
+    /// Removes the row's holders and waiters that `is_dropped` selects, and grants the requests that this unblocks.
     fn remove_holders_and_waiters(
         &mut self,
         key: &Bytes,
@@ -601,6 +608,7 @@ impl LockHolder {
 }
 
 impl RowLockState {
+    /// Grants `claim` if no holder or earlier waiter conflicts with it, and otherwise leaves it in the queue.
     fn acquire_or_enqueue(&mut self, claim: LockHolder) -> AcquireOutcome {
         let LockHolder { owner, mode, .. } = claim;
         if let Some(holder) = self.holders.iter().find(|lock| lock.owner == owner)

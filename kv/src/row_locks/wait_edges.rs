@@ -110,6 +110,7 @@ impl RowLocks {
                 continue;
             }
 
+            // The edge is soft if the holder is itself only waiting, for other transactions to end.
             for holder in &row.holders {
                 if holder.owner != claim.owner && conflicts(holder.mode, claim.mode) {
                     add_edge(holder.owner, self.waits_for_txns(holder.owner, key));
@@ -143,6 +144,7 @@ impl RowLocks {
         waits
     }
 
+    /// Returns the edges of the transactions that wait for other transactions to end, and not for a row lock.
     fn txn_wait_edges(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         for (waiter, owner) in &self.owners {

@@ -41,6 +41,7 @@ impl RequestContext<'_> {
         Ok(reply(Body::Feed(response.unwrap_or_else(error_response))))
     }
 
+    /// Returns the changes between the query's two timestamps, or the error that refuses one of them.
     async fn feed_response(&self, query: &FeedQuery) -> Result<Result<FeedResponse, KeyError>, RegionError> {
         if let Err(refusal) = self.check_timestamp(query.until).await? {
             return Ok(Err(refusal));
@@ -50,6 +51,7 @@ impl RequestContext<'_> {
         self.inner.concurrency.close(query.until);
         self.activate_feed_index().await?;
 
+        // Region 0 stands for all regions that this store leads.
         let response = match self.target.region {
             RegionId(0) => self.store_feed(query).await,
             _ => self.region_feed(query).await?,
@@ -88,6 +90,7 @@ impl RequestContext<'_> {
         let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
         self.before_deadline("waiting for a write in flight", self.wait_for_writes(query, &ranges)).await?;
 
+        // The locks are listed before the snapshot, so that a commit in between shows up in one of the two.
         let locks = self.lock_hints(query, &ranges).await;
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
@@ -147,6 +150,7 @@ impl RequestContext<'_> {
         Ok(FeedResponse { pages, hibernating, error: None })
     }
 
+    /// Returns the region of `view` if this store leads it, either under a lease or in hibernation.
     fn leader_region(&self, view: Arc<ReplicaView>) -> Option<LeaderRegion> {
         if view.role != Role::Leader || !view.serves || view.merging {
             return None;
@@ -204,6 +208,7 @@ impl RequestContext<'_> {
 
         let index = &self.inner.caches.feed;
         let limits = index.lock().limits();
+        // The index of recent writes tells where new versions may be, so that the reader can skip the rest.
         let versions = index.lock().version_hints(query);
         let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;

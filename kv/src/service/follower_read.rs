@@ -73,6 +73,7 @@ impl Service {
         }
     }
 
+    /// Publishes a slightly old timestamp for the awake regions led here. Their followers may serve reads up to it.
     async fn advance_resolved_ts(&self) {
         let inner = &self.inner;
         let led_regions = inner.store.led_awake();
@@ -100,6 +101,7 @@ impl Service {
             inner.concurrency.raise(ts);
         }
 
+        // A region with an unfinished write at or below `ts` is left out, because its followers could miss that write.
         let has_write_in_flight =
             |range: &KeyRange| raises_max_ts && inner.concurrency.in_flight_in(range, ts).is_some();
         let resolved_regions = led_regions.iter().filter(|region| !has_write_in_flight(&region.range));
@@ -125,6 +127,7 @@ impl RequestContext<'_> {
         // The row cache is no snapshot, so its values count only if the replica is still readable afterwards.
         let cached = self.read_index.map(|_| self.cached_values(&request.keys, read_ts));
         let cached = cached.filter(|_| self.inner.store.applied(&self.target).is_some()).unwrap_or_default();
+        // Queue the missed keys for loading into the row cache. Their sizes are not known yet, and count as 0.
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         self.cache_rows(misses.map(|(key, _)| (key, 0)));
 
@@ -147,6 +150,7 @@ impl RequestContext<'_> {
     /// store has no usable replica; the client then asks the leader.
     pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
         let mut response = GetResponse::default();
+        // Timestamp zero accepts the replica's state however far it lags.
         if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
             check_keys(&snapshot.region, [key.as_ref()])?;
             let reader = self.reader(&snapshot);
@@ -158,6 +162,7 @@ impl RequestContext<'_> {
         }
 
         let mut reply = reply(Body::Get(response));
+        // This flag tells the client that the answer is not the leader's.
         reply.response.of_the_past = true;
         Ok(reply)
     }
@@ -194,6 +199,8 @@ impl RequestContext<'_> {
         BypassedLocks { commits: commits.collect(), ..locks }
     }
 
+    /// Returns a snapshot of this replica, if it has everything that is visible at `read_ts`. The request's read index
+    /// decides that, or else the timestamp that the leader has published.
     pub(super) async fn follower_snapshot(&self, read_ts: Timestamp) -> Option<RegionSnapshot> {
         let mut snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,

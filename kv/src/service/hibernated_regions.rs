@@ -20,6 +20,8 @@ use super::{RequestContext, read::reply};
 const MAX_LOCKS_VISITED: usize = 100_000;
 
 impl RequestContext<'_> {
+    /// Returns the hibernating regions led here that have no lock from before the GC safe point, and the terms of all
+    /// replicas, with which the client confirms the leaders.
     pub(super) async fn report_hibernated_regions(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
         let safe_point = Timestamp(request.started_before);
         let answer = |response| reply(Body::Sleepers(response));

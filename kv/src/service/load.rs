@@ -15,6 +15,7 @@ use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 use super::{RequestContext, check_keys, read::reply};
 
 impl RequestContext<'_> {
+    /// Writes the sorted rows of a bulk load as versions at one timestamp, without locks.
     pub(super) async fn load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
         let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
@@ -55,6 +56,7 @@ impl RequestContext<'_> {
         let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
         self.wait_for_read_leases_in(&range).await?;
 
+        // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
         let recent_write = self.recent_write(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, latch_guard))).await?;
         answer(None)

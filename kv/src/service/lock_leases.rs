@@ -73,6 +73,7 @@ impl Service {
     /// Records that `child` was split off `parent`, so that row locks and leases from before the split still count.
     /// This store must have led `parent` in `term` throughout the split.
     pub fn region_split(&self, parent: &Region, term: Term, child: &Region) {
+        // The locks carry over to the new region's first leader, whose term is one above the initial term.
         let scope = LockScope { region: child.id, term: Term(raftstore::keys::INITIAL.term.0 + 1) };
         let locks = &self.inner.row_locks;
         let leases_end = self.grace_period_end(parent, term);
@@ -83,6 +84,7 @@ impl Service {
     /// Returns the message that shortens the next leader's grace period. This store must have led `region` in `term`,
     /// and must lead it no longer. `grace_period_end` is its own, taken before the transfer.
     pub fn lock_lease_handover(&self, region: &Region, term: Term, grace_period_end: Instant) -> LockLeaseHandover {
+        // The next leader must honour this store's row lock leases and read leases, and those that it has inherited.
         let leases_end = self.inner.row_locks.leases_end(&region.range).max(grace_period_end);
         let leases_end = leases_end.max(self.inner.caches.read_leases.leases_end(&region.range));
         LockLeaseHandover {
@@ -155,6 +157,7 @@ impl RequestContext<'_> {
             || self.inner.planted_bug.has(Planted::CommitPastLockLease)
     }
 
+    /// Records when the previous leader's leases end, which shortens this store's wait after a leader transfer.
     pub(super) fn accept_handover(
         &self,
         LockLeaseHandover { region_id, term, range, remaining_us }: LockLeaseHandover,

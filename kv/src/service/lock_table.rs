@@ -29,7 +29,7 @@ pub(super) struct RowLockTable {
     /// The number of locked rows. It is usually zero, which lets writes skip the mutex.
     count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
-    is_reporting: AtomicBool,
+    is_reporting_waits: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
     pub(super) handovers: super::lock_leases::Handovers,
     pub(super) durable_lock_regions: super::locking::DurableLockRegions,
@@ -95,7 +95,7 @@ impl RowLockTable {
         Arc::new(RowLockTable {
             state: Mutex::default(),
             count: AtomicUsize::new(0),
-            is_reporting: AtomicBool::new(false),
+            is_reporting_waits: AtomicBool::new(false),
             wait_counts: Default::default(),
             handovers: Default::default(),
             durable_lock_regions: Default::default(),
@@ -127,9 +127,12 @@ impl RowLockTable {
         let now = self.clock.now();
         let waiter_key = (request.owner, key.clone());
         let attempt = self.update_and_wake(|state, grants| {
+            // While the region's locks are drained for a leader transfer, only the older transactions may take more.
             if state.draining_regions.get(&scope.region).is_some_and(|youngest| request.owner > *youngest) {
                 return LockAttempt::Gated;
             }
+            // The row may be in another transaction's pack (many shared locks held as one). Its anchor key stands for
+            // it.
             if let Some((_, anchor)) = state.locks.blocking_pack(key, request.owner, request.mode, scope, now) {
                 return LockAttempt::Packed(anchor.clone());
             }
@@ -149,6 +152,7 @@ impl RowLockTable {
             }
         });
 
+        // The new wait may close a cycle, so the deadlock detector must hear of it.
         if let LockAttempt::Waits(_) = attempt {
             self.report_waits();
         }
@@ -338,7 +342,7 @@ impl RowLockTable {
 
     /// Starts a task, unless one is running, that reports the waits to PD for as long as there are any.
     fn report_waits(self: &Arc<Self>) {
-        if self.is_reporting.swap(true, Ordering::SeqCst) {
+        if self.is_reporting_waits.swap(true, Ordering::SeqCst) {
             return;
         }
 
@@ -350,10 +354,11 @@ impl RowLockTable {
                 let waits = table.wait_edges_to_report();
                 wait_count = waits.len();
                 if waits.is_empty() {
-                    table.is_reporting.store(false, Ordering::SeqCst);
-                    // Check again. A new waiter may have arrived before `is_reporting` was cleared, and started no
+                    table.is_reporting_waits.store(false, Ordering::SeqCst);
+                    // Check again. A new waiter may have arrived before the flag was cleared, and started no
                     // task.
-                    if table.wait_edges_to_report().is_empty() || table.is_reporting.swap(true, Ordering::SeqCst) {
+                    if table.wait_edges_to_report().is_empty() || table.is_reporting_waits.swap(true, Ordering::SeqCst)
+                    {
                         return;
                     }
                     continue;

@@ -13,7 +13,7 @@
 //! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
 //! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
-//! A request waits at most [`MAX_WAIT`], and the client then repeats it. It keeps its position in the queue, and the
+//! A request waits at most [`MAX_LOCK_WAIT`], and the client then repeats it. It keeps its place in the queue, and the
 //! client notices if the leader has changed.
 
 mod durable;
@@ -68,9 +68,9 @@ const PREWRITE_WAIT: Duration = Duration::from_millis(50);
 /// transaction's prewritten lock. During this time, the waiter's client checks whether the transaction is alive.
 const SPILLED_ROW_LOCK_TTL: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
-const MAX_WAIT: Duration = Duration::from_millis(500);
+const MAX_LOCK_WAIT: Duration = Duration::from_millis(500);
 /// The upper limit on the lock TTL that a caller requests.
-const MAX_TTL: Duration = Duration::from_secs(60);
+const MAX_LOCK_TTL: Duration = Duration::from_secs(60);
 
 /// The result of requesting the lock of one row.
 enum RowLockOutcome {
@@ -145,6 +145,8 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Takes the row lock of each requested key in order, and returns the rows' newest versions. If a lock is not
+    /// granted in time, the response tells the client to ask again.
     async fn lock_and_read(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
         if let Err(refusal) = self.check_timestamp(Timestamp(request.start_ts)).await? {
             return Ok(error_response(refusal));
@@ -156,6 +158,8 @@ impl RequestContext<'_> {
             return Ok(error_response(MvccError::corrupt(b"", reason).into()));
         }
 
+        // Wait for the previous leader's lock leases. Then find the keys that need no row lock: those that the
+        // requester has prewritten, and those without a committed row.
         let (scope, own_keys, mut unlocked) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
@@ -181,7 +185,7 @@ impl RequestContext<'_> {
             } else if unlocked.contains_key(key) {
                 continue;
             } else {
-                let patience = if ends_early { Duration::ZERO } else { MAX_WAIT };
+                let patience = if ends_early { Duration::ZERO } else { MAX_LOCK_WAIT };
                 self.acquire_row_lock(key, scope, request, patience).await?
             };
 
@@ -222,9 +226,12 @@ impl RequestContext<'_> {
     ) -> Result<LockRowsResponse, RegionError> {
         let mut last_conflict = None;
         loop {
+            // A lock that no prewrite will check gets a lease: a promise that holds for a short time even after a
+            // failover.
             if is_leased_mode(request.mode()) {
                 self.inner.row_locks.start_lease(Timestamp(request.start_ts));
             }
+            // Commits that are durable, but not yet applied here, need not be waited for: their locks have the values.
             let decided_commits = self.inner.caches.decided_commits.of_keys(&request.keys);
             let (key, lock) = match self.read_locked(request, unlocked, own_keys, &decided_commits).await? {
                 Ok(response) => return Ok(response),
@@ -314,7 +321,7 @@ impl RequestContext<'_> {
     ) -> Result<RowLockOutcome, RegionError> {
         let row_locks = &self.inner.row_locks;
         let owner = Timestamp(request.start_ts);
-        let outcome = self.acquire_row_lock(key, scope, request, MAX_WAIT).await?;
+        let outcome = self.acquire_row_lock(key, scope, request, MAX_LOCK_WAIT).await?;
         let (RowLockOutcome::Held, Some(sharer)) = (&outcome, row_locks.blocker(key, owner, request.mode(), scope))
         else {
             return Ok(outcome);
@@ -333,7 +340,7 @@ impl RequestContext<'_> {
         };
 
         let deadlock = pin!(async { txn_wait.as_mut()?.wait_for_deadlock().await });
-        Ok(match select(deadlock, self.inner.clock.sleep(MAX_WAIT / 2)).await {
+        Ok(match select(deadlock, self.inner.clock.sleep(MAX_LOCK_WAIT / 2)).await {
             Either::Left((Some(deadlock), _)) => RowLockOutcome::Refused(Kind::Deadlock(deadlock)),
             _ => RowLockOutcome::Waiting,
         })
@@ -359,13 +366,14 @@ impl RequestContext<'_> {
         if matches!(outcome, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { outcome }
     }
 
+    /// Enters the request for `key` into the row lock table, without waiting. Its TTL also covers the longest wait.
     fn request_row_lock(&self, key: &Bytes, scope: LockScope, request: &LockRowsRequest) -> LockAttempt {
         let row_locks = &self.inner.row_locks;
         let clock = &self.inner.clock;
         let claim = LockRequest {
             owner: Timestamp(request.start_ts),
             mode: request.mode(),
-            until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_TTL) + MAX_WAIT,
+            until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_LOCK_TTL) + MAX_LOCK_WAIT,
             label: request.label.clone(),
             twin: Timestamp(request.twin),
             downgrades: request.downgrades,
@@ -373,6 +381,8 @@ impl RequestContext<'_> {
         row_locks.claim(key, scope, claim)
     }
 
+    /// Turns a lock attempt into an outcome. If the request is queued, follows its policy: gives up (NOWAIT, SKIP
+    /// LOCKED), or waits for at most `patience`.
     async fn wait_for_grant(
         &self,
         attempt: LockAttempt,
@@ -462,6 +472,8 @@ impl RequestContext<'_> {
         }
         check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
 
+        // Prepared transactions keep their row locks in the engine, so look there too. The row cache is used only if
+        // all keys are latched.
         let read = match (self.first_durable_conflict(&held_keys, request.mode()), decided_commits) {
             (Err(fault), _) => Err(fault),
             (Ok(Some(conflict)), _) => Ok(Err(conflict)),
@@ -521,6 +533,8 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Serves the requests about row locks that take no new ones. The response's `held` is false only if a check
+    /// or a packing has failed.
     pub(super) async fn row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
         let answer = |is_held| Ok(reply(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
         let owner = Timestamp(request.start_ts);
@@ -552,7 +566,7 @@ impl RequestContext<'_> {
                 if let Some(handover) = request.handover {
                     self.accept_handover(handover);
                 }
-                let ttl = Duration::from_millis(request.ttl_ms).min(MAX_TTL);
+                let ttl = Duration::from_millis(request.ttl_ms).min(MAX_LOCK_TTL);
                 self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
             }
             RowLocksAction::Check => {
@@ -584,7 +598,7 @@ impl RequestContext<'_> {
         let waiter = Waiter { label: request.label, twin: Timestamp(request.twin) };
         let txn_wait = request.keys.first().and_then(|key| row_locks.register_txn_wait(owner, key, others, waiter));
 
-        let slice = (self.deadline.since(clock.now()) / 2).min(MAX_WAIT);
+        let slice = (self.deadline.since(clock.now()) / 2).min(MAX_LOCK_WAIT);
         let deadlock = match txn_wait {
             // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client
             // would repeat the request in a tight loop.

@@ -312,6 +312,7 @@ impl Service {
 }
 
 impl Inner {
+    /// Builds the request's context, runs the handler of its kind, and adds the store's counters to the reply.
     async fn handle_request(self: &Arc<Self>, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let timeout = match header.deadline_ms {
             0 => DEFAULT_DEADLINE,
@@ -374,12 +375,15 @@ impl Inner {
             Body::Gateway(request) => Box::pin(call.forward_to_gateway(request)).await,
         }?;
 
+        // If the disk has failed a read and another replica can take over, the client retries instead of failing.
         let is_unreadable = reply.response.body.as_ref().is_some_and(is_engine_read_error);
         if is_unreadable && self.store.read_failed(call.target.region) {
             let message = "the replica cannot be read, and another is to lead".into();
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
 
+        // Add what later requests of the client rely on: the count of reads without a timestamp, which its commit must
+        // follow; the log index that its replica was told to apply; and this store's clock, for lock leases.
         reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
         reply.response.pushed_index =
             if is_short_prewrite { call.push_commit_index(caller_store, started_at) } else { 0 };

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 /// The number of transactions that are remembered. Far fewer large transactions commit on one store at once.
-const MAX_TRANSACTIONS: usize = 64;
+const MAX_PUSHED_TRANSACTIONS: usize = 64;
 
 /// The start timestamps of the last transactions whose commit was refused because a reader had pushed it.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct PushedCommits(VecDeque<u64>);
 
 impl PushedCommits {
     pub(super) fn insert(&mut self, start_ts: u64) {
-        self.0.truncate(MAX_TRANSACTIONS - 1);
+        self.0.truncate(MAX_PUSHED_TRANSACTIONS - 1);
         self.0.push_front(start_ts);
     }
 

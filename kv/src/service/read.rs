@@ -37,6 +37,7 @@ const MAX_LOCKS_VISITED: usize = 4096;
 const ARENA_BYTES: usize = 64 << 10;
 
 impl RequestContext<'_> {
+    /// Reads keys at the request's timestamp, or with timestamp zero the newest version of one key.
     pub(super) async fn get(&self, request: GetRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let reads_newest = read_ts == Timestamp::ZERO;
@@ -47,6 +48,7 @@ impl RequestContext<'_> {
             )));
         }
 
+        // If the client allows it, this replica answers even as a follower.
         if self.any_replica && reads_newest {
             return self.get_speculative(&request.keys[0]);
         }
@@ -81,6 +83,7 @@ impl RequestContext<'_> {
         if !reads_newest && let Err(refusal) = self.check_safe_point(read_ts).await? {
             return Ok(get_error_reply(refusal));
         }
+        // A read lease lets the gateway read this table from its own replica for a short time.
         let lease_index =
             if reads_newest && request.wants_lease { self.grant_read_lease(&request.keys[0]) } else { None };
 
@@ -90,6 +93,7 @@ impl RequestContext<'_> {
             return Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
         };
 
+        // A lock whose transaction is durably committed does not block the read, which takes the value from it.
         let commits = self.inner.caches.decided_commits.timestamps();
         let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
@@ -133,6 +137,7 @@ impl RequestContext<'_> {
         Ok(Ok(pairs))
     }
 
+    /// Returns the first page of rows of a range at the request's timestamp.
     pub(super) async fn scan(&self, request: ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let range: KeyRange = request.range.clone().unwrap_or_default().into();
@@ -157,6 +162,7 @@ impl RequestContext<'_> {
             return self.plain_scan(range, request).await;
         }
 
+        // Make later commits choose a timestamp above the read, and wait for those that may still commit below it.
         if let Err(refusal) = self.prepare_read(read_ts, |concurrency, ts| concurrency.in_flight_in(&range, ts)).await?
         {
             return Ok(scan_error_reply(refusal));
@@ -175,6 +181,7 @@ impl RequestContext<'_> {
         Ok(self.scan_page_via_blocks(watch, &snapshot, &range, &request))
     }
 
+    /// Scans one page of `range` from the engine, without the caches.
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
         let bypass = bypassed_locks(request.own, request.passed.clone());
         let page = if request.pushdown.is_empty() {
@@ -233,6 +240,8 @@ impl RequestContext<'_> {
         Ok(answer(FindLocksResponse { locks, resume_key: resume_key.unwrap_or_default(), error: None }))
     }
 
+    /// Scans one page of `range`, and passes its rows through the work that the gateway has pushed down to the store.
+    /// The result is the reply's chunk.
     fn pushdown_page(
         &self,
         snapshot: &RegionSnapshot,
@@ -327,6 +336,7 @@ pub(super) fn bypassed_locks(own_writes: Option<OwnWrites>, passed: Vec<u64>) ->
     }
 }
 
+/// Returns the limits and direction of a scan. A zero in the request stands for the default, or for no limit.
 pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
     let max_bytes = match request.max_bytes {
         0 => DEFAULT_PAGE_BYTES,
@@ -337,12 +347,14 @@ pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
     ScanSpec { read_ts: Timestamp(request.read_ts), limit, max_bytes, reverse: request.reverse, changed_after }
 }
 
+/// Scans one page of `range` from the engine, and returns its keys and values as they are.
 fn plain_page(
     snapshot: &RegionSnapshot,
     range: &KeyRange,
     request: &ScanRequest,
     bypass: &BypassedLocks,
 ) -> Result<Reply, MvccError> {
+    // The rows are slices of a few large buffers, which saves an allocation for each.
     let mut arena = BytesMut::new();
     let mut copy_to_arena = |bytes: &[u8]| {
         if arena.capacity() < bytes.len() {

@@ -93,19 +93,21 @@ impl Inner {
             view.asleep
                 && view.serves
                 && view.term.0 == follower.term
-                && is_quorum(&view.region, [view.peer.store, caller])
+                && are_stores_a_quorum(&view.region, [view.peer.store, caller])
         })
     }
 }
 
 /// Returns whether `stores` have a majority of the region's voters, outside of a change of its members.
-fn is_quorum(region: &Region, stores: [StoreId; 2]) -> bool {
+fn are_stores_a_quorum(region: &Region, stores: [StoreId; 2]) -> bool {
     let voters = || region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
     voters().all(|peer| peer.role == PeerRole::Voter)
         && voters().filter(|peer| stores.contains(&peer.store)).count() > voters().count() / 2
 }
 
 impl RequestContext<'_> {
+    /// Returns, for each requested region that this store leads, the log index that the follower on `caller` must apply
+    /// before it serves reads at the request's timestamp.
     pub(super) async fn read_barrier(
         &self,
         caller: StoreId,
@@ -125,6 +127,7 @@ impl RequestContext<'_> {
             }
         }
 
+        // Followers normally learn the commit index late. Send it now, so that the caller's reads need not wait.
         if !lagging_regions.is_empty() {
             self.inner.store.send_commit_index(caller, lagging_regions);
         }
@@ -165,7 +168,7 @@ mod tests {
         let confirms = |roles: &[PeerRole], caller| {
             let peers = (1..).zip(roles).map(|(id, &role)| Peer { id: PeerId(id), store: StoreId(id), role }).collect();
             let region = Region { id: RegionId(2), range: KeyRange::default(), epoch: Epoch::default(), peers };
-            is_quorum(&region, [StoreId(1), StoreId(caller)])
+            are_stores_a_quorum(&region, [StoreId(1), StoreId(caller)])
         };
         let with_learner = [Voter, Voter, Voter, Learner];
         assert_eq!([1, 2, 4, 5].map(|caller| confirms(&with_learner, caller)), [false, true, false, false]);

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use crate::{Clock, Pd, PdError};
 
 /// The store treats its lease on the GC safe point as 5% shorter than PD has granted it, to allow for clock drift.
-const DRIFT_DIVISOR: u32 = 20;
+const LEASE_DRIFT_DIVISOR: u32 = 20;
 
 /// A store's copy of the GC safe point, with the lease for which PD has granted it.
 pub(super) struct SafePointLease {
@@ -82,7 +82,7 @@ impl SafePointLease {
         self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);
         self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
         let length = Duration::from_millis(grant.lease_ms);
-        let until = requested_at + (length - length / DRIFT_DIVISOR);
+        let until = requested_at + (length - length / LEASE_DRIFT_DIVISOR);
         self.lease_end_nanos.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
@@ -112,6 +112,7 @@ impl SafePointLease {
         (self.clock.now().0.as_nanos() as u64) < self.lease_end_nanos.load(Ordering::SeqCst)
     }
 
+    /// Fetches the GC safe point and a new lease on it from PD. Fails if the lease has expired by the time it arrives.
     async fn renew(&self) -> Result<(), PdError> {
         let _renewal_guard = self.renewal_mutex.lock().await;
         // Another caller may have renewed the lease while this one waited.

@@ -49,7 +49,7 @@ pub(super) struct SequenceTable {
     entries: BTreeMap<Bytes, Entry>,
     /// The ranges of the live [`SequenceFlushGuard`]s.
     flushed_ranges: Vec<KeyRange>,
-    is_ticking: bool,
+    has_maintenance_task: bool,
 }
 
 #[derive(Clone)]
@@ -143,18 +143,19 @@ impl Inner {
 
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
         table.entries.insert(sequence.key.clone(), Entry { sequence: sequence.clone(), target, expires_at });
-        if !table.is_ticking {
-            table.is_ticking = true;
-            self.spawner.spawn(self.clone().tick_sequences().boxed());
+        if !table.has_maintenance_task {
+            table.has_maintenance_task = true;
+            self.spawner.spawn(self.clone().maintain_sequences().boxed());
         }
         sequence
     }
 
     /// Keeps the regions of sequences awake, and evicts idle sequences, until the store has none in memory.
-    async fn tick_sequences(self: Arc<Self>) {
+    async fn maintain_sequences(self: Arc<Self>) {
         loop {
             self.clock.sleep(TICK_INTERVAL).await;
 
+            // Sequences in use keep their regions awake. The idle ones, and those over the limit, are evicted.
             let now = self.clock.now();
             let mut targets = BTreeMap::new();
             let mut victims = Vec::new();
@@ -171,6 +172,7 @@ impl Inner {
                 self.store.keep_awake(&self.with_current_epoch(target));
             }
 
+            // Store their exact state first, so that their reserved values are not lost as a gap.
             self.flush_entries(victims.clone()).await;
             let mut table = self.caches.sequences.lock();
             for Entry { sequence, expires_at, .. } in victims {
@@ -181,7 +183,7 @@ impl Inner {
             }
 
             if table.entries.is_empty() {
-                table.is_ticking = false;
+                table.has_maintenance_task = false;
                 return;
             }
         }
@@ -193,6 +195,7 @@ impl Inner {
         self.flush_entries(entries).await;
     }
 
+    /// Stores the exact state of each sequence, so that its unused values leave no gap. Failures are only logged.
     async fn flush_entries(&self, entries: Vec<Entry>) {
         let deadline = self.clock.now() + FLUSH_TIMEOUT;
         let flush = |entry: Entry| async move {
@@ -215,7 +218,9 @@ impl Inner {
         }
         let Ok(write_guard) = sequence.write_lock.clone().try_lock_owned() else { return };
         let keeps_reserve = self.may_keep_reserve(&sequence);
-        let Some(write) = sequence.allocator.lock().refill(0, keeps_reserve) else { return };
+        // No request waits for this refill.
+        let needed_count = 0;
+        let Some(write) = sequence.allocator.lock().refill(needed_count, keeps_reserve) else { return };
 
         let inner = self.clone();
         self.spawner.spawn(Box::pin(async move {
@@ -245,6 +250,8 @@ impl RequestContext<'_> {
         Ok(reply(Body::FlushSequences(FlushSequencesResponse {})))
     }
 
+    /// Serves a request from the sequence's reserve (values that are already committed as used), or else after a
+    /// write that extends it. Returns `None` if the sequence was deleted.
     async fn serve_sequence(
         &self,
         inner: &Arc<Inner>,
@@ -280,6 +287,7 @@ impl RequestContext<'_> {
             .spawner
             .spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
 
+        // The task's round trips count towards this request's latency.
         let (result, round_trips) =
             receiver.await.map_err(|_| RegionError::server_busy("a store that stops", BUSY_BACKOFF_MS))?;
         mark.record(round_trips);

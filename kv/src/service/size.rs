@@ -28,6 +28,7 @@ impl RequestContext<'_> {
         Ok(reply(Body::Size(response)))
     }
 
+    /// Returns the bytes of the versions and locks in `range`: counted if they are few, and otherwise estimated.
     fn range_bytes(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
         let estimate = self.inner.store.approximate_bytes(range)?;
         if estimate >= EXACT_SIZE_THRESHOLD_BYTES {

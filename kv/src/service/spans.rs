@@ -83,20 +83,22 @@ impl SpanPages {
 }
 
 impl RequestContext<'_> {
+    /// Returns a page of rows for each of several key ranges, as a follower if the client allows it.
     pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
         let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let bypass = bypassed_locks(own, passed);
+        let keys_only = false;
 
         if self.any_replica {
-            let pages = SpanPages::new(spec, self.with_known_commits(bypass.clone()), false);
+            let pages = SpanPages::new(spec, self.with_known_commits(bypass.clone()), keys_only);
             if let Some(reply) = Box::pin(self.scan_spans_as_follower(&spans, pages)).await? {
                 return Ok(reply);
             }
         }
 
-        let response = self.spans_as_leader(spans, SpanPages::new(spec, bypass, false)).await?;
+        let response = self.spans_as_leader(spans, SpanPages::new(spec, bypass, keys_only)).await?;
         Ok(reply(Body::ScanSpans(response)))
     }
 
@@ -135,6 +137,7 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Scans `spans` as the leader, after waiting for the writes in flight that may commit at or below the read.
     async fn spans_as_leader(
         &self,
         spans: Vec<KeyRange>,
@@ -157,6 +160,7 @@ impl RequestContext<'_> {
         };
         check_spans(&region, &spans)?;
 
+        // A lock whose transaction is durably committed does not block the scan, which takes the value from it.
         pages.bypassed_locks.commits = self.inner.caches.decided_commits.timestamps();
         self.read_spans(spans, pages, snapshot).await
     }
@@ -269,21 +273,22 @@ impl RequestContext<'_> {
         snapshot: &RegionSnapshot,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
-        let border =
+        // Find where the cached keys begin again. If they do not, the engine serves all the rest.
+        let boundary =
             if pages.uses_cache { self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse) } else { None };
-        let Some(border) = border else { return self.scan_engine(rest, pages, snapshot).map(Some) };
+        let Some(boundary) = boundary else { return self.scan_engine(rest, pages, snapshot).map(Some) };
 
         let gap = if reverse {
-            KeyRange::new(border.clone(), rest.end.clone())
+            KeyRange::new(boundary.clone(), rest.end.clone())
         } else {
-            KeyRange::new(rest.start.clone(), border.clone())
+            KeyRange::new(rest.start.clone(), boundary.clone())
         };
         let end = self.scan_engine(&gap, pages, snapshot)?;
         if !matches!(end, PageEnd::Done) {
             return Ok(Some(end));
         }
 
-        *pages.resume_key(rest) = border;
+        *pages.resume_key(rest) = boundary;
         Ok(None)
     }
 
@@ -309,8 +314,8 @@ impl RequestContext<'_> {
         if pages.uses_cache && is_short && pages.missed_spans <= MAX_FILLS_PER_REQUEST {
             match &end {
                 PageEnd::Done => self.cache_span(&rest.start, &rest.end, spec.read_ts),
-                PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end, spec.read_ts),
-                PageEnd::More(border) => self.cache_span(&rest.start, border, spec.read_ts),
+                PageEnd::More(boundary) if spec.reverse => self.cache_span(boundary, &rest.end, spec.read_ts),
+                PageEnd::More(boundary) => self.cache_span(&rest.start, boundary, spec.read_ts),
                 PageEnd::Locked(_) => {}
             }
         }

@@ -23,7 +23,7 @@ use crate::{
 use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedSnapshot};
 
 /// Maximum number of locks changed in one proposal, so that its log entry does not delay later entries for long.
-const MAX_LOCKS: usize = 1024;
+const MAX_LOCKS_PER_PROPOSAL: usize = 1024;
 /// Maximum number of records examined for one request. Bounds the search in a range where other transactions have many
 /// locks.
 const MAX_VISITED_RECORDS: usize = 16_384;
@@ -52,6 +52,7 @@ impl RequestContext<'_> {
         }
 
         let started_at = self.inner.clock.now();
+        // A paced transaction pauses after each batch, so that it does not slow down the store's other commits.
         let is_paced = self.inner.is_paced(request.start_ts);
 
         let owner = Timestamp(request.start_ts);
@@ -74,6 +75,7 @@ impl RequestContext<'_> {
         let (batch, response) =
             evaluation.unwrap_or_else(|fault| (Batch::default(), txn::prewrite_failed(fault.into())));
 
+        // A spill has no commit timestamp and ends no transaction: no in-memory locks to hold, no row locks to release.
         self.propose_and_release(latched, batch, None, None).await?;
         if is_paced {
             self.pause_after(BulkWork::Spill, started_at, keys.len()).await;
@@ -94,6 +96,7 @@ impl RequestContext<'_> {
         }
         let [first, .., last] = keys else { return self.latched_reader(snapshot, keys) };
 
+        // Only a version above the timestamp at which the writer has seen the keys can conflict.
         let since = match &request.sorted {
             Some(writes) => Timestamp(writes.seen_ts),
             None => Timestamp(request.mutations[0].seen_ts.max(request.start_ts)),
@@ -128,9 +131,11 @@ impl RequestContext<'_> {
 
         // `limit` counts the single locks to add if the range has no run.
         let (range, limit) = match (request.range.take(), request.keys.last(), request.neighbours as usize) {
-            (Some(range), ..) => (range.into(), MAX_LOCKS),
+            (Some(range), ..) => (range.into(), MAX_LOCKS_PER_PROPOSAL),
             (None, Some(last), 0) => (KeyRange::new(last.clone(), [last, &[0][..]].concat()), 0),
-            (None, Some(last), limit) => (KeyRange::new(last.clone(), region.range.end.clone()), limit.min(MAX_LOCKS)),
+            (None, Some(last), limit) => {
+                (KeyRange::new(last.clone(), region.range.end.clone()), limit.min(MAX_LOCKS_PER_PROPOSAL))
+            }
             (None, None, _) => return Ok(Ok(Bytes::new())),
         };
         if !region.range.covers(&range) {
@@ -155,6 +160,7 @@ impl RequestContext<'_> {
         Ok(Ok(resume_key.unwrap_or_default()))
     }
 
+    /// Rolls a batch of a large transaction's stored writes back to a savepoint. The response has the key to resume at.
     pub(super) async fn drop_generations(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
         let answer = |response| Ok(reply(Body::DropGenerations(response)));
         let refuse = |error| DropGenerationsResponse { error: Some(error), ..Default::default() };
@@ -183,7 +189,7 @@ impl RequestContext<'_> {
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS, MAX_VISITED_RECORDS);
+        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS_PER_PROPOSAL, MAX_VISITED_RECORDS);
         Ok(page.map(|(keys, resume)| (keys, resume.unwrap_or_default())))
     }
 }

@@ -13,7 +13,7 @@ use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
 /// store's memory.
-const MAX_IN_FLIGHT: usize = 10_000;
+const MAX_CONCURRENT_REQUESTS: usize = 10_000;
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
 const MIN_DELAY: Duration = Duration::from_millis(1);
 
@@ -25,7 +25,7 @@ pub(super) struct WriteThrottle {
     in_flight: AtomicUsize,
 }
 
-/// A permit for one of the `MAX_IN_FLIGHT` concurrent requests.
+/// A permit for one of the `MAX_CONCURRENT_REQUESTS` concurrent requests.
 pub(super) struct RequestPermit<'a>(&'a AtomicUsize);
 
 impl Drop for RequestPermit<'_> {
@@ -40,7 +40,7 @@ impl WriteThrottle {
         let running_count = self.in_flight.fetch_add(1, Ordering::Relaxed);
         // The permit exists even for a refused request, so that dropping it takes the count back.
         let permit = RequestPermit(&self.in_flight);
-        (running_count < MAX_IN_FLIGHT).then_some(permit)
+        (running_count < MAX_CONCURRENT_REQUESTS).then_some(permit)
     }
 }
 
@@ -82,6 +82,8 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let region = self.target.region;
         let control = &inner.throttle.control;
+        // Any write is delayed while the engine's compaction is behind. A large one also depends on how far replication
+        // lags.
         let debt = inner.store.compaction_debt();
         let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
         let delay = match replication {

@@ -33,6 +33,7 @@ impl RequestContext<'_> {
             Err(fault) => return Ok(refuse(fault.into())),
         };
 
+        // Wait for other transactions' writes in flight that may commit at or below `at_ts`.
         if !self.inner.planted_bug.has(Planted::ValidateWithoutMaxTs) {
             let own_start_ts = Timestamp(request.start_ts);
             let in_flight =
@@ -132,6 +133,7 @@ impl RequestContext<'_> {
             Err(fault) => return refuse(fault),
         };
 
+        // A 1PC ends the transaction, so its row locks on these keys end with the write.
         let is_committed = response.one_pc_commit_ts != 0;
         let row_lock_release = if is_committed { self.inner.row_locks.release_on_apply(owner, &keys) } else { None };
         self.propose_and_release(latched, batch, Some(memory_locks), row_lock_release).await?;

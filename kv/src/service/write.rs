@@ -41,10 +41,12 @@ pub(super) struct LatchedSnapshot {
 }
 
 impl RequestContext<'_> {
+    /// Checks a transaction's writes for conflicts, and stores them: as locks, or in a 1PC as committed versions.
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
         self.throttle(prewrite_bytes(&request)).await;
 
+        // The client may leave it to this store to fetch the lower bound of the commit timestamp from PD.
         if request.leader_takes_floor {
             self.fetch_min_commit_ts(&mut request).await?;
         }
@@ -88,6 +90,8 @@ impl RequestContext<'_> {
             return Ok(answer(response));
         }
 
+        // Two kinds have their own paths: a batch that a large transaction writes before COMMIT, and a serializable
+        // 1PC.
         if request.spill > 0 {
             return self.spill(request, sorted_rows, &keys, latched).await.map(answer);
         }
@@ -251,6 +255,7 @@ impl RequestContext<'_> {
         Ok(())
     }
 
+    /// Turns a transaction's locks on the requested keys into versions, and releases its row locks on them.
     pub(super) async fn commit(&self, request: CommitRequest) -> Result<Reply, RegionError> {
         let refuse = |error| CommitResponse { error: Some(error), commit_ts: 0 };
         if let Err(refusal) = self.check_timestamp(Timestamp(request.commit_ts)).await? {
@@ -293,6 +298,8 @@ impl RequestContext<'_> {
         Ok(reply(Body::Rollback(response)))
     }
 
+    /// Returns a transaction's status from its primary key. May roll it back if it has expired, or push its commit
+    /// above the caller's snapshot (`pass_ts`, where 0 asks for no push).
     pub(super) async fn check_txn(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
         // A push has made this transaction's commit fail once, and further ones could starve it.
         if self.inner.caches.pushed_commits.lock().contains(request.start_ts) {
@@ -321,15 +328,20 @@ impl RequestContext<'_> {
         Ok(reply(Body::CheckSecondaries(response)))
     }
 
+    /// Commits or rolls back the locks of a transaction whose outcome is known.
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
         let started_at = self.inner.clock.now();
+        // Committing a large transaction's range of locks pauses after each batch, so that other commits get their
+        // turn.
         let is_paced = request.range.is_some() && request.commit_ts > 0 && self.inner.is_paced(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
         };
 
+        // A prepared transaction's row locks have keys of their own. Add their rows, so that the waiters there are
+        // woken.
         self.add_durably_locked_rows(&mut request);
         let ending_txn = Some(Timestamp(request.start_ts));
         let response =
@@ -348,6 +360,7 @@ impl RequestContext<'_> {
         Ok(reply(Body::HeartbeatTxn(response)))
     }
 
+    /// Deletes all versions and locks of a range at once, outside of any transaction.
     pub(super) async fn unsafe_delete_range(&self, request: UnsafeDeleteRangeRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         if range.is_empty() {
@@ -366,6 +379,7 @@ impl RequestContext<'_> {
         let mut batch = Batch::default();
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
+        // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
         let recent_write = self.recent_write(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, latch_guard))).await?;
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
@@ -473,6 +487,7 @@ impl RequestContext<'_> {
         let target = Target { term: Some(snapshot.term), ..self.target };
         let proposal = Proposal::start(inner.store.clone(), inner.spawner.clone(), target, batch, on_outcome);
 
+        // For latency accounting, replication counts as one round trip if the region has other replicas.
         let mark = PathMark::now();
         let outcome = self.before_deadline("replicating", proposal).await;
         mark.record(u64::from(snapshot.region.peers.len() > 1));

@@ -19,6 +19,7 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
 
     let mut batch = Batch::default();
     let mut final_commit_ts = commit_ts;
+    // Runs (records that lock many keys) are committed whole where possible. The loop gets the remaining keys.
     for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else {
             // Without its lock, the key is committed already or can no longer be.
@@ -32,6 +33,7 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
             return refuse(Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 }));
         };
 
+        // This TTL marks the primary of a prepared transaction, whose commit must not fail.
         if lock.ttl_ms == PREPARED_TTL_MS {
             final_commit_ts = commit_ts.max(lock.min_commit_ts);
             commit_lock(&mut batch, key, &lock, final_commit_ts, request.keys.len());

@@ -88,6 +88,7 @@ pub fn prewrite(
         PrewriteMode::Locks => Timestamp(request.min_commit_ts).max(start_ts.next()),
         PrewriteMode::OnePc(commit_ts) | PrewriteMode::Async(commit_ts) => commit_ts,
     };
+    // The client may have set a bound (0 for none) below which the transaction has to commit.
     if request.max_commit_ts != 0 && lowest_commit_ts.0 >= request.max_commit_ts {
         let fenced = CommitFenced { max_commit_ts: request.max_commit_ts, needed_commit_ts: lowest_commit_ts.0 };
         return Ok((Batch::default(), error_response(Kind::CommitFenced(fenced))));
@@ -107,6 +108,7 @@ pub fn prewrite(
             continue;
         }
 
+        // Two-phase locks may be packed into runs: records that lock many keys at once.
         if mode == PrewriteMode::Locks && request.allows_runs {
             packer.push(&mutation.key, mutation.into());
         } else {

@@ -17,6 +17,8 @@ pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, 
     let commit_ts = Timestamp(request.commit_ts);
 
     let mut batch = Batch::default();
+    // Runs (records that lock many keys) are ended whole where possible. The loop gets the remaining keys. A commit
+    // timestamp of zero means a rollback.
     for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else { continue };
         if commit_ts == Timestamp::ZERO {

@@ -30,7 +30,7 @@ pub(super) const MAX_PAYLOAD_BYTES: usize = 2 << 10;
 /// A spill ends its batch once it dissolves this many runs, each of which may become a thousand records.
 pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_OVERLAPPING_RUNS;
 /// Fewer locks than this make no run.
-const MIN_ENTRIES: usize = 2;
+const MIN_LOCKS_PER_RUN: usize = 2;
 
 /// The fields of a key's first lock that differ from key to key.
 pub(super) struct NewLock<'a> {
@@ -79,6 +79,7 @@ impl<'a> RunPacker<'a> {
 
         let request = self.request;
         let header = lock::run_header(self.request);
+        // A run's id names its transaction and the request that wrote it.
         let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
 
         // The primary lock is always single, and so is a long one.
@@ -91,7 +92,9 @@ impl<'a> RunPacker<'a> {
             while let Some(run) = run::pack(id, &header, rest) {
                 let members = rest.split_off(..run.entry_count()).unwrap_or_default();
                 let [first_key, _] = members[0];
-                if members.len() >= MIN_ENTRIES && reader.runs().depth(first_key, &run.key) < MAX_OVERLAPPING_RUNS {
+                // A run does not pay for too few keys, nor where so many runs overlap that look-ups would get slow.
+                if members.len() >= MIN_LOCKS_PER_RUN && reader.runs().depth(first_key, &run.key) < MAX_OVERLAPPING_RUNS
+                {
                     batch.put(Cf::Lock, run.key, run.record);
                 } else {
                     singles.extend(members);
@@ -186,6 +189,7 @@ pub fn dissolve_runs(reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccE
     }
 
     let mut keys_by_run = BTreeMap::<Bytes, Vec<Bytes>>::new();
+    // Group the keys whose single locks the batch writes or deletes by the run that holds them now.
     for op in &batch.ops {
         let key = match &op.kind {
             Some(Kind::Put(put)) if put.cf() == Cf::Lock && run::user_key(&put.key, &put.value).is_none() => &put.key,

@@ -99,6 +99,8 @@ pub fn spill(
         }
 
         let record = lock.encode();
+        // Changing a key of a run (one record that locks many keys) turns the whole run into single locks, so the
+        // number of such runs also limits the batch.
         dissolved_runs.extend(reader.run_key_of(key)?);
         let is_full = charge_and_check_overflow(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS;
         if is_full && request.accepts_partial {
@@ -128,8 +130,10 @@ pub fn drop_generations(
     let mut batch_bytes = 0;
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
+        // `None` means that the lock has no write to undo, or has already seen this request.
         let Some(mut restored_lock) = lock.back_to(request.keep, request.spill) else { continue };
 
+        // Also drop the undone writes from the history, which logical replication reads.
         let mut entries = lock.history_entries(key)?;
         entries.retain(|entry| entry.generation <= request.keep);
         restored_lock.history = history::encode(entries, restored_lock.put_value());

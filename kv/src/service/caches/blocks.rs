@@ -59,8 +59,10 @@ impl RequestContext<'_> {
             return Ok(scan_error_reply(refusal));
         }
 
+        // Writes are recorded from before the snapshot on, so that the cache knows which keys the block lacks.
         let watch = self.watch_writes(range, request);
         let snapshot = self.warm_up_snapshot(range).await?;
+        // Garbage collection must not have removed a version that the block needs.
         if let Err(refusal) = self.check_safe_point(read_ts).await? {
             return Ok(scan_error_reply(refusal));
         }
@@ -69,6 +71,7 @@ impl RequestContext<'_> {
 
     /// Returns a snapshot from which to fill a cache for `range`. If the request allows any replica, it may be stale.
     pub(in crate::service) async fn warm_up_snapshot(&self, range: &KeyRange) -> Result<RegionSnapshot, RegionError> {
+        // Timestamp zero accepts the replica's state however far it lags.
         let stale_snapshot =
             if self.any_replica { self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) } else { None };
         let snapshot = match stale_snapshot {
@@ -187,9 +190,11 @@ impl RequestContext<'_> {
             BlockLookup::Block(view) => view,
         };
 
+        // A block that lacks some of the requested columns is rebuilt with both its own and those.
         match read.scan.widen(&view.block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
             // The region may have been split since the block was built, so the wider block is clipped to the region.
             Some(wider) => build(view.block.range.intersect(region_range).unwrap_or_else(|| range.clone()), wider),
+            // The next two arms are deliberate bugs, which the tests must detect.
             None if planted_bug.has(Planted::StaleBlock) => Ok(Some(BlockView { outdated_keys: Vec::new(), ..view })),
             None if planted_bug.has(Planted::SkipNewerRows) && view.block.rules_out(&request.wanted) => {
                 Ok(Some(BlockView { delta: Arc::default(), outdated_keys: Vec::new(), ..view }))

@@ -29,7 +29,7 @@ pub(in crate::service) const MAX_FILLS_PER_REQUEST: usize = 4;
 const READ_AHEAD_SEGMENTS: usize = 32;
 /// Maximum number of segments (key ranges) that one miss loads into the row cache. It is high because a scan may have
 /// stepped over very many deleted rows, and all of them should be cached.
-const MAX_SEGMENTS: usize = 2048;
+const MAX_SEGMENTS_PER_MISS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
 struct CacheMiss {
@@ -79,6 +79,8 @@ impl RequestContext<'_> {
 }
 
 impl Inner {
+    /// Queues the uncached keys from `first` to `last` for loading into the row cache, and starts the task that loads
+    /// them unless it is running. Drops the miss if the cache declines it or the queue is full.
     pub(super) fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
@@ -100,6 +102,7 @@ impl Inner {
     }
 }
 
+/// Loads the keys of the queued misses into the row cache, until the queue is empty.
 fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     // The task ends under the queue's lock, so a miss that is queued later starts a new one.
     let next_miss = || {
@@ -109,6 +112,7 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     };
 
     while let Some(miss) = next_miss() {
+        // Let the row cache use the memory that the other caches do not need now.
         caches.rebalance();
         let region = if miss.is_follower {
             store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region))
@@ -153,12 +157,13 @@ impl CacheFill<'_> {
         Some(())
     }
 
+    /// Loads segments until all missed keys are cached. The result only serves to stop early with `?`.
     fn load_missed_keys(&self) -> Option<()> {
         let cache = &self.caches.rows;
         let CacheMiss { first, last, .. } = self.miss;
         let first_missing = cache.read().first_missing(first, last)?;
         let mut start = self.segment_start_around(&first_missing).unwrap_or(first_missing);
-        for _ in 0..MAX_SEGMENTS {
+        for _ in 0..MAX_SEGMENTS_PER_MISS {
             let end = self.load_segment(start).filter(|end| !end.is_empty() && end <= last)?;
             start = cache.read().first_missing(&end, last)?;
         }

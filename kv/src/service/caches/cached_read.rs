@@ -84,6 +84,8 @@ impl Service {
                 }
                 fits
             });
+            // The cache stops at the end of each segment, at many deleted keys (which are pruned), and at keys that it
+            // does not know. The last case is a miss, unless the page is full anyway.
             match stop {
                 ScanStop::Border if !range.is_empty() => {}
                 ScanStop::Border | ScanStop::End => rest = None,
@@ -93,6 +95,7 @@ impl Service {
             }
         }
 
+        // The cache is no snapshot, so the leadership and the GC safe point are checked again after the read.
         if !self.validate_cached_read(read, &self.cached_reads().follower_scans) {
             return None;
         }

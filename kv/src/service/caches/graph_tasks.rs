@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The number of entries that one step adds to a graph: about a tenth of a second of work.
-const ENTRIES_PER_STEP: usize = 256;
+const GRAPH_ENTRIES_PER_STEP: usize = 256;
 
 /// What a task needs to work on one graph.
 struct GraphTask {
@@ -106,7 +106,7 @@ impl GraphBuild {
             |key, value| {
                 graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
                 entries += 1;
-                Ok(entries < ENTRIES_PER_STEP)
+                Ok(entries < GRAPH_ENTRIES_PER_STEP)
             },
         );
         let Ok(Some(walk)) = walk else {
@@ -115,10 +115,12 @@ impl GraphBuild {
             return walk.map(|_| false);
         };
 
+        // The graph now has versions up to this timestamp, so it cannot answer older reads.
         graph.recent_versions.raise_floor(walk.newest_ts);
         let bytes = graph.vectors.bytes();
         drop(graph);
 
+        // Report the progress and the locked keys to the cache, which returns the range that is still to be built.
         let progress = (walk.range.end, bytes);
         let rest = task.caches.graphs.lock().built(task.id, progress, &walk.changed, task.clock.now());
         task.caches.rebalance();
@@ -138,8 +140,9 @@ impl GraphUpdate {
     /// Takes the next changed keys into the graph. Returns whether there were any.
     fn step(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
-        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, ENTRIES_PER_STEP);
+        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, GRAPH_ENTRIES_PER_STEP);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
+        // The next step begins right after the last key of this one.
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
 
         let reader = Reader::new(&*snapshot.engine);
@@ -160,6 +163,7 @@ impl GraphUpdate {
             applied_changes.push((key, write));
         }
 
+        // Tell the cache which changes the graph now has, and its new size.
         let graph = task.graph.read();
         let size = (graph.vectors.bytes(), graph.vectors.needs_rebuild());
         drop(graph);

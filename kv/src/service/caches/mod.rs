@@ -89,6 +89,7 @@ impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
         self.feed.lock().before_write(ops);
 
+        // Track the highest commit timestamp of user rows. Bulk writes are paced by it.
         let commit_ts = |op: &WriteOp| match op {
             WriteOp::Put(Cf::Data, key, _) => {
                 proto::keyspace::user_table(key).and(crate::codec::split_versioned(key)).map(|(_, ts)| ts.0)
@@ -101,6 +102,7 @@ impl Observer for Caches {
     fn written(&self, ops: &[WriteOp]) {
         self.feed.lock().after_write(ops);
 
+        // A deliberate bug, which the tests must detect.
         if self.planted_bug.get().is_some_and(|slot| slot.has(Planted::CachesSkipRuns))
             && ops.iter().any(|op| Run::written_by(op).is_some())
         {
@@ -145,6 +147,7 @@ impl Observer for Caches {
 fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     let mut keys = ops.iter().map(|op| match op {
         WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
+        // A run locks many keys with one record.
         WriteOp::Put(Cf::Lock, key, record) if raftstore::engine::run::user_key(key, record).is_some() => None,
         WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
         WriteOp::DeleteRange(..) => None,

@@ -44,6 +44,7 @@ impl NearestEntries {
         Ok(NearestEntries { count: search.count as usize, distance, heap: BinaryHeap::new() })
     }
 
+    /// Keeps the entry if it is among the `count` nearest so far, and then drops the farthest if there are too many.
     fn offer(&mut self, key: &[u8], value: &[u8]) {
         let Some(distance) = (self.distance)(value) else { return };
         // These integers have the order of the floating-point numbers.
@@ -100,6 +101,8 @@ impl RequestContext<'_> {
         })
     }
 
+    /// Returns a page of the entries of `range` that are nearest to the query: from a graph if one can answer, and
+    /// otherwise by comparing every entry.
     fn search(
         &self,
         vectors: &dyn VectorSearch,
@@ -158,6 +161,7 @@ impl RequestContext<'_> {
         };
         let part = graph_range.intersect(range)?;
 
+        // If enough keys have changed, a background task takes them into the graph. This search does not wait for it.
         let is_due = cache.lock().begin_update(id, &part, now);
         if is_due {
             self.start_update(id, Arc::clone(&graph), part.clone());
@@ -174,6 +178,7 @@ impl RequestContext<'_> {
         keys.sort_unstable();
         keys.dedup();
 
+        // The graph must skip the changed keys and those outside `part`. If there are none, it needs no filter.
         let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
         let accepts = (part != graph_range || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
         graph.vectors.search(search, accepts, &mut |key, value| nearest.offer(key, value)).ok()?;

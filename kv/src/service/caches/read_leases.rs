@@ -49,9 +49,9 @@ const LEASE_WITH_DRIFT: Duration =
     Duration::from_micros(READ_LEASE.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
 const _: () = assert!(LEASE_WITH_DRIFT.as_micros() <= GRACE_PERIOD.as_micros());
 /// Maximum number of tables that a store watches. Further ones get no leases.
-const MAX_WATCHES: usize = 1024;
+const MAX_WATCHED_TABLES: usize = 1024;
 /// A watch or a read index that nobody has asked for in this time is dropped.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long after a grant a region is kept from hibernating, which would end its leader lease.
 const HIBERNATION_DELAY: Duration = Duration::from_secs(1);
 
@@ -80,12 +80,12 @@ struct Grant {
 struct QuietPeriod {
     start: Instant,
     /// Earlier commands may write the table.
-    first_command: CommandId,
+    first_command_id: CommandId,
     grants: BTreeMap<RegionId, Grant>,
 }
 
 #[derive(Default)]
-struct Watch {
+struct WatchedTable {
     /// `None` from a write until the next request.
     quiet_period: Option<QuietPeriod>,
     last_request_at: Instant,
@@ -99,7 +99,7 @@ pub(in crate::service) struct ReadLeaseTable {
     pub(in crate::service) limits: Mutex<ReadLeaseLimits>,
     /// Whether `watches` has an entry. Changed only under its mutex.
     has_watches: AtomicBool,
-    watches: Mutex<BTreeMap<u32, Watch>>,
+    watches: Mutex<BTreeMap<u32, WatchedTable>>,
 }
 
 impl ReadLeaseTable {
@@ -157,7 +157,8 @@ impl Service {
                 let reader = Reader::new(snapshot.engine.as_ref());
                 let (Ok(None), Ok(value)) = (reader.lock(key), reader.get(key, Timestamp::MAX)) else { return None };
                 if value.as_ref().map_or(0, Bytes::len) <= LARGEST_VALUE_BYTES {
-                    inner.queue_fill(*target, key, key, Timestamp::ZERO, true);
+                    let is_follower = true;
+                    inner.queue_fill(*target, key, key, Timestamp::ZERO, is_follower);
                 }
                 value
             }
@@ -207,10 +208,10 @@ impl Inner {
         let mut idle_tables = Vec::new();
         let mut busy_regions = BTreeMap::new();
         for (table, watch) in self.caches.read_leases.watches.lock().iter_mut() {
-            if now.since(watch.last_request_at) > IDLE_TIMEOUT {
+            if now.since(watch.last_request_at) > WATCH_IDLE_TIMEOUT {
                 idle_tables.push(*table);
             } else if let Some(period) = &mut watch.quiet_period {
-                period.grants.retain(|_, grant| now.since(grant.granted_at) < IDLE_TIMEOUT);
+                period.grants.retain(|_, grant| now.since(grant.granted_at) < WATCH_IDLE_TIMEOUT);
                 for grant in period.grants.values().filter(|grant| now.since(grant.granted_at) < HIBERNATION_DELAY) {
                     busy_regions.insert(grant.leadership.region, grant.leadership);
                 }
@@ -240,20 +241,21 @@ impl RequestContext<'_> {
 
         let mut watches = leases.watches.lock();
         let now = inner.clock.now();
-        if watches.len() >= MAX_WATCHES && !watches.contains_key(&table) {
+        if watches.len() >= MAX_WATCHED_TABLES && !watches.contains_key(&table) {
             return None;
         }
 
+        // Watch the table, so that its writes restart the quiet period (the time without a write) and wait for leases.
         leases.has_watches.store(true, Ordering::SeqCst);
         let watch = watches.entry(table).or_default();
         watch.last_request_at = now;
         let period = watch.quiet_period.get_or_insert_with(|| QuietPeriod {
             start: now,
-            first_command: inner.latches.unfinished_commands().end,
+            first_command_id: inner.latches.unfinished_commands().end,
             grants: BTreeMap::new(),
         });
         // The table must have been quiet for long enough, and every command from before that time must have ended.
-        if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command {
+        if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command_id {
             return None;
         }
 
@@ -269,15 +271,16 @@ impl RequestContext<'_> {
     /// Waits until this store has no read lease on the tables of `keys`. The caller must hold a latch guard, and none
     /// is granted while it does.
     pub(in crate::service) async fn wait_for_read_leases(&self, keys: &[Bytes]) -> Result<(), RegionError> {
-        self.wait_for_tables(self.inner.caches.read_leases.tables_of(keys)).await
+        self.wait_for_table_leases(self.inner.caches.read_leases.tables_of(keys)).await
     }
 
     /// Like [`Self::wait_for_read_leases`], for all tables in `range`.
     pub(in crate::service) async fn wait_for_read_leases_in(&self, range: &KeyRange) -> Result<(), RegionError> {
-        self.wait_for_tables(self.inner.caches.read_leases.tables_in(range)).await
+        self.wait_for_table_leases(self.inner.caches.read_leases.tables_in(range)).await
     }
 
-    async fn wait_for_tables(&self, tables: Vec<u32>) -> Result<(), RegionError> {
+    /// Stops new read leases on `tables`, and waits until the granted ones have ended.
+    async fn wait_for_table_leases(&self, tables: Vec<u32>) -> Result<(), RegionError> {
         loop {
             let remaining = self.inner.stop_read_leases(&tables);
             if remaining.is_zero() {

@@ -45,6 +45,7 @@ impl Drop for RecentWriteGuard {
     fn drop(&mut self) {
         let mut writes = self.caches.recent_writes.lock();
         let region = self.target.region;
+        // If the keys are unknown or the term has changed, any key of the region counts as written.
         match (self.keys.take(), self.store.applied(&self.target)) {
             (Some(keys), Some((view, index))) if Some(view.term) == self.target.term => {
                 writes.record(region, view.term, index, keys);
@@ -95,6 +96,7 @@ impl<'a> RequestContext<'a> {
         Ok(reply(Body::Speculation(self.lock_and_validate(caller, request).await.unwrap_or_default())))
     }
 
+    /// Takes the row locks of a statement that has run on a follower's data, and checks that its reads are current.
     /// Returns `None` if the request is refused before it has taken a lock.
     async fn lock_and_validate(&self, caller: StoreId, request: SpeculationRequest) -> Option<SpeculationResponse> {
         let SpeculationRequest { locks, reads, reads_follow_locks, max_commit_ts } = request;
@@ -125,7 +127,7 @@ impl<'a> RequestContext<'a> {
         Some(SpeculationResponse { locks, are_reads_current })
     }
 
-    fn in_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
+    fn context_for_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
         let target = Target { region: RegionId(region), epoch: epoch?.into(), term: None };
         (target.region != PD_REGION).then_some(RequestContext { target, ..*self })
     }
@@ -133,11 +135,12 @@ impl<'a> RequestContext<'a> {
     fn read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<ReadSet<'a>> {
         let replica = replica?;
         let spans = spans.into_iter().map(KeyRange::from).collect();
-        Some(ReadSet { context: self.in_region(replica.region_id, replica.epoch)?, replica, spans })
+        Some(ReadSet { context: self.context_for_region(replica.region_id, replica.epoch)?, replica, spans })
     }
 
+    /// Returns whether no other transaction's row lock conflicts with `locks`, or `None` if the region is not here.
     fn are_rows_free(&self, locks: &RegionLocks) -> Option<bool> {
-        let (view, _) = self.inner.store.applied(&self.in_region(locks.region_id, locks.epoch)?.target)?;
+        let (view, _) = self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.target)?;
         let request = locks.request.as_ref()?;
         let scope = LockScope { region: view.region.id, term: view.term };
         let blocker = |key| self.inner.row_locks.blocker(key, Timestamp(request.start_ts), request.mode(), scope);
@@ -146,7 +149,7 @@ impl<'a> RequestContext<'a> {
 
     /// Locks rows, and leaves out their values, which the caller already has.
     async fn lock_region_rows(&self, locks: RegionLocks) -> Option<LockRowsResponse> {
-        let reply = self.in_region(locks.region_id, locks.epoch)?.lock_rows(locks.request?).await.ok()?;
+        let reply = self.context_for_region(locks.region_id, locks.epoch)?.lock_rows(locks.request?).await.ok()?;
         let Body::LockRows(mut response) = reply.response.body? else { return None };
         for row in &mut response.rows {
             row.value = Bytes::new();
