@@ -166,6 +166,7 @@ impl ConcurrencyManager {
         Some(keys)
     }
 
+    /// Returns the first in-flight write in `range` whose in-memory lock passes `is_match`.
     fn find_in_flight(&self, range: &KeyRange, is_match: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
         if range.is_empty() || self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
@@ -213,8 +214,10 @@ impl ConcurrencyManager {
     /// served. PD must have issued `fresh` after the period `leadership` began.
     pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
+        // Reads without a timestamp are numbered per process. The first sync provides that process's unique id.
         self.newest_reads.init_process_id(fresh);
         let mut synced = self.max_ts_synced.lock();
+        // A late call for an older period must not undo a newer one.
         let synced_state = synced.entry(region).or_default();
         *synced_state = (*synced_state).max(leadership);
     }
@@ -287,6 +290,8 @@ impl MemoryLockGuard {
         true
     }
 
+    /// Writes `commit_ts` into this write's in-memory locks, where readers see it. Returns the write's sequence number,
+    /// which orders commits with equal timestamps.
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
         debug_assert!(commit_ts >= locks.min_exact_commit_ts, "no commit changes what was validated or closed");
 

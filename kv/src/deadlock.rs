@@ -42,8 +42,8 @@ pub const MAX_WAITS: usize = 10_000;
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
     /// Every 100 waits in a report add one [`REPORT_EVERY`] to the pause before the next report.
-    const WAITS_PER_STEP: usize = 100;
-    (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(REPORT_TTL / 2)
+    const WAITS_PER_EXTRA_INTERVAL: usize = 100;
+    (REPORT_EVERY * (1 + waits / WAITS_PER_EXTRA_INTERVAL) as u32).min(REPORT_TTL / 2)
 }
 
 /// A cycle of waits and its victim.
@@ -69,37 +69,38 @@ impl Deadlock {
 pub struct Detector {
     reports: BTreeMap<u64, WaitReport>,
     /// The number of reports received so far.
-    count: u64,
+    report_count: u64,
 }
 
 #[derive(Debug)]
 struct WaitReport {
     received_at: Instant,
-    waits: BTreeMap<WaitEdge, ReportSpan>,
+    waits: BTreeMap<WaitEdge, ReportNumberRange>,
 }
 
 /// The sequence numbers of the first and the last report that listed a given lock wait.
 #[derive(Clone, Copy, Debug)]
-struct ReportSpan {
+struct ReportNumberRange {
     first: u64,
     last: u64,
 }
 
-type Edge<'a> = (&'a WaitEdge, ReportSpan);
+type Edge<'a> = (&'a WaitEdge, ReportNumberRange);
 
 impl Detector {
     /// Replaces a store's waits with `waits`. Returns the deadlocks whose victim waits at that store.
     pub fn report(&mut self, store: u64, waits: Vec<WaitEdge>, now: Instant) -> Vec<Deadlock> {
-        self.count += 1;
-        let count = self.count;
+        self.report_count += 1;
+        let count = self.report_count;
         let previous_waits = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
+        // A store that has stopped reporting is presumed down, so its waits no longer count.
         self.reports.retain(|_, report| now.since(report.received_at) < REPORT_TTL);
         if waits.is_empty() {
             return Vec::new();
         }
 
         // A wait that the store has reported before keeps the number of its first report.
-        let span_of = |wait: &WaitEdge| ReportSpan {
+        let span_of = |wait: &WaitEdge| ReportNumberRange {
             first: previous_waits.get(wait).map_or(count, |span| span.first),
             last: count,
         };
@@ -108,6 +109,7 @@ impl Detector {
         self.deadlocks(store)
     }
 
+    /// Combines all reports into one wait-for graph, and returns the deadlocks that `store` must resolve.
     fn deadlocks(&self, store: u64) -> Vec<Deadlock> {
         let mut graph: BTreeMap<Timestamp, Vec<Edge<'_>>> = BTreeMap::new();
         for (wait, span) in self.reports.values().flat_map(|report| &report.waits) {
@@ -150,6 +152,7 @@ fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
             nodes.entry(to).or_default().0 += 1;
         }
 
+        // A transaction without incoming edges is in no cycle. Removing it may leave others without any.
         let mut sources = Vec::from_iter(nodes.iter().filter(|(_, (edges, _))| *edges == 0).map(|(node, _)| *node));
         while let Some(node) = sources.pop() {
             graph.remove(&node);
@@ -181,6 +184,7 @@ fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> 
         let next = edge.0.holder;
         if next == victim {
             path.push(edge);
+            // Reports are from different times, so the cycle is real only if all its waits have existed together.
             if is_simultaneous(&path)
                 && let Some(deadlock) = cycle_to_deadlock(path.iter().map(|(wait, _)| (*wait).clone()).collect())
             {

@@ -23,12 +23,12 @@ pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
 /// rate.
 const MIN_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
 /// The maximum delay of a write: half of the client's first request timeout.
-const MAX_DELAY: Duration = Duration::from_millis(500);
+const MAX_WRITE_DELAY: Duration = Duration::from_millis(500);
 /// Two thresholds for a follower's replication lag, in bytes. Writes are delayed above the first. The delay is longest
 /// at the second, which is the most that a region's Raft log retains.
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
-const MAX_REGIONS: usize = 1024;
+const MAX_TRACKED_REGIONS: usize = 1024;
 /// Bulk work is paced for this long after another transaction has committed.
 const PACING_WINDOW: Duration = Duration::from_millis(200);
 
@@ -82,6 +82,7 @@ impl FlowControl {
     /// Returns whether the bulk work of a transaction must be paced. `newest_commit` is the store's highest commit
     /// timestamp. Commits up to `own_ts`, the transaction's start or commit timestamp, do not count.
     pub(crate) fn is_paced(&mut self, now: Instant, newest_commit: Timestamp, own_ts: Timestamp) -> bool {
+        // A new commit shows that other transactions are active. Pacing lasts for a while after the latest one.
         if newest_commit > self.last_commit.0.max(own_ts) {
             self.last_commit = (newest_commit, Some(now));
         }
@@ -90,13 +91,13 @@ impl FlowControl {
 
     /// Returns how long to pause after paced `work` on `keys` keys, which took `duration`.
     pub(crate) fn pause_after(&mut self, now: Instant, work: BulkWork, duration: Duration, keys: usize) -> Duration {
-        self.pause_ends_at = (self.pause_ends_at.max(now) + work.pause(duration, keys)).min(now + MAX_DELAY);
+        self.pause_ends_at = (self.pause_ends_at.max(now) + work.pause(duration, keys)).min(now + MAX_WRITE_DELAY);
         self.pause_ends_at.since(now)
     }
 
     /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
     pub(crate) fn small_write_delay(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
-        charge(&mut self.next_small_write_at, now, bytes, f64::from(compaction_debt) / 100.0)
+        enqueue_delayed_write(&mut self.next_small_write_at, now, bytes, f64::from(compaction_debt) / 100.0)
     }
 
     /// Returns the delay of a large write to a region.
@@ -107,12 +108,13 @@ impl FlowControl {
         compaction_debt: u32,
         (region, log): (RegionId, Replication),
     ) -> Duration {
-        if self.unreplicated_writes.len() >= MAX_REGIONS {
+        if self.unreplicated_writes.len() >= MAX_TRACKED_REGIONS {
             self.unreplicated_writes.clear();
         }
 
         let writes = self.unreplicated_writes.entry(region).or_default();
         let (low, high) = FOLLOWER_LAG_BYTES;
+        // Forget the writes that all followers have.
         writes.retain(|(after, _)| *after >= log.replicated);
 
         // Count only committed writes as follower lag. Uncommitted writes need no extra delay, because their clients
@@ -125,20 +127,27 @@ impl FlowControl {
         }
         writes.push_back((log.committed, bytes));
 
+        // The pressure rises from 0 at the low threshold to 1 at the high one. The worse of the two backlogs decides.
         let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
-        charge(&mut self.next_large_write_at, now, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
+        enqueue_delayed_write(
+            &mut self.next_large_write_at,
+            now,
+            bytes,
+            pressure.max(f64::from(compaction_debt) / 100.0),
+        )
     }
 }
 
-/// Returns how long a write must wait. It queues behind the earlier delayed writes, which end at `paid_at`, and moves
-/// `paid_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
-fn charge(paid_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
+/// Returns how long a write must wait. It queues behind the earlier delayed writes, which end at `queue_ends_at`, and
+/// moves
+/// `queue_ends_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
+fn enqueue_delayed_write(queue_ends_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
     if pressure == 0.0 {
         return Duration::ZERO;
     }
-    let price = Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND);
-    *paid_at = ((*paid_at).max(now) + price).min(now + MAX_DELAY);
-    paid_at.since(now)
+    let own_delay = Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND);
+    *queue_ends_at = ((*queue_ends_at).max(now) + own_delay).min(now + MAX_WRITE_DELAY);
+    queue_ends_at.since(now)
 }
 
 #[cfg(test)]
@@ -201,7 +210,7 @@ mod tests {
         let first = pause(duration, 1000);
         assert!(first > duration && pause(duration, 1000) == 2 * first);
         assert!(pause(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");
-        assert_eq!(pause(1000 * duration, 1_000_000), MAX_DELAY);
+        assert_eq!(pause(1000 * duration, 1_000_000), MAX_WRITE_DELAY);
     }
 
     #[test]
@@ -209,7 +218,7 @@ mod tests {
         let mut control = FlowControl::default();
         let now = Instant::default();
         let delays = [0; 3].map(|_| control.large_write_delay(now, MIB, 100, log(1, 1)));
-        assert_eq!(delays, [Duration::from_millis(250), MAX_DELAY, MAX_DELAY]);
+        assert_eq!(delays, [Duration::from_millis(250), MAX_WRITE_DELAY, MAX_WRITE_DELAY]);
         assert!(control.small_write_delay(now, 1000, 100) < Duration::from_millis(1));
     }
 }

@@ -51,7 +51,7 @@ pub struct Page {
 pub struct GcSweep {
     safe_point: Timestamp,
     /// A planted bug for tests: deletes delete markers before the versions that they hide.
-    marker_first: bool,
+    deletes_tombstones_first: bool,
     /// The current user key; empty before the first.
     key: Vec<u8>,
     /// Whether the sweep has passed the version of the current key that is visible at the safe point. All older
@@ -70,7 +70,7 @@ impl GcSweep {
     pub fn new(safe_point: Timestamp) -> Self {
         GcSweep {
             safe_point,
-            marker_first: false,
+            deletes_tombstones_first: false,
             key: Vec::new(),
             passed_visible_version: false,
             pending_tombstone: None,
@@ -81,8 +81,8 @@ impl GcSweep {
 
     /// For tests: injects a bug that removes delete markers before the older versions that they hide.
     #[must_use]
-    pub fn markers_first(mut self, marker_first: bool) -> Self {
-        self.marker_first = marker_first;
+    pub fn markers_first(mut self, deletes_tombstones_first: bool) -> Self {
+        self.deletes_tombstones_first = deletes_tombstones_first;
         self
     }
 
@@ -116,6 +116,8 @@ impl GcSweep {
         Ok(page)
     }
 
+    /// Adds one version to `garbage` if no read at or above the safe point needs it. The versions of a key must arrive
+    /// newest first.
     fn visit_version(
         &mut self,
         engine_key: &[u8],
@@ -141,6 +143,7 @@ impl GcSweep {
 
         if commit_ts > self.safe_point {
             self.newer_commit_ts = Some(commit_ts);
+            // A version without a value is itself garbage once the safe point reaches it.
             if kind != WriteKind::Put {
                 self.note_future_garbage(commit_ts);
             }
@@ -152,7 +155,7 @@ impl GcSweep {
         let key = Bytes::copy_from_slice(engine_key);
         match kind {
             WriteKind::Put if !self.passed_visible_version => self.passed_visible_version = true,
-            WriteKind::Delete if !self.passed_visible_version && !self.marker_first => {
+            WriteKind::Delete if !self.passed_visible_version && !self.deletes_tombstones_first => {
                 self.passed_visible_version = true;
                 debug_assert!(
                     self.pending_tombstone.is_none(),
@@ -169,6 +172,7 @@ impl GcSweep {
         Ok(())
     }
 
+    /// Finishes the current key. Its delete marker can go now, after the versions that it hides.
     fn end_key(&mut self, garbage: &mut Vec<(Cf, Bytes)>) {
         if let Some(tombstone) = self.pending_tombstone.take() {
             garbage.push((Cf::Data, tombstone));
@@ -213,6 +217,7 @@ pub fn rollbacks(
                 oldest_retained_ts = Some(oldest_retained_ts.map_or(start_ts, |earliest| earliest.min(start_ts)))
             }
         } else if raftstore::engine::run::user_key(cursor.key(), cursor.value()).is_none()
+            // Any other record but a run (packed locks) is decoded, only to detect damage.
             && let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())?
         {
             return Err(MvccError::corrupt(cursor.key(), "a rollback record of two forms"));

@@ -26,7 +26,7 @@ use raftstore::Instant;
 use crate::Clock;
 
 /// The pause after a background job's batch of work, as a multiple of the batch's duration.
-const PAUSE_PER_BATCH: u32 = 2;
+const PAUSE_TO_WORK_RATIO: u32 = 2;
 /// After a batch has run this long, other jobs may run their batches concurrently. So a job that is stuck on an
 /// unavailable region does not block the others.
 const MAX_EXCLUSIVE_BATCH_TIME: Duration = Duration::from_millis(500);
@@ -92,6 +92,7 @@ pub(crate) fn supersedes(other: &JobStatus, new_job: &JobStatus, interval: Durat
     match other.state() {
         JobState::Failed => false,
         JobState::Succeeded => other.finished_us + interval.as_micros() as u64 > new_job.started_us,
+        // The other job is unfinished. It wins if it has done some work, or else by start time and store id.
         _ => other.batches > 0 || (other.started_us, other.store_id) < (new_job.started_us, new_job.store_id),
     }
 }
@@ -137,7 +138,7 @@ impl Job {
 
         // A batch that is still running gives up the gate too, and goes on beside the next ones.
         let now = clock.now();
-        *permit = (pause + now.since(started_at).min(MAX_EXCLUSIVE_BATCH_TIME) * PAUSE_PER_BATCH, now);
+        *permit = (pause + now.since(started_at).min(MAX_EXCLUSIVE_BATCH_TIME) * PAUSE_TO_WORK_RATIO, now);
         drop(permit);
 
         match outcome {

@@ -120,6 +120,7 @@ impl Latches {
     pub fn acquire_bulk(&mut self, id: CommandId, keys: Option<KeySet>) -> bool {
         let mut blocker_count = 0;
         for (earlier_id, earlier) in &mut self.commands {
+            // A command for all keys conflicts with every other. Otherwise the two must share a key.
             let conflicts = match (&keys, self.bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id)) {
                 (None, _) | (_, Some((_, None))) => true,
                 (Some(keys), Some((_, Some(earlier_keys)))) => keys.intersects(earlier_keys),

@@ -39,7 +39,8 @@ pub(crate) struct NewestReadTracker {
     /// The id of this store process, which changes with each restart. It is the first timestamp that the process took
     /// from PD for its commits, and zero until then.
     process_id: AtomicU64,
-    count: AtomicU64,
+    /// The number of reads recorded so far, which is also the sequence number of the last one.
+    read_count: AtomicU64,
     /// A hash table of keys. Each slot has the sequence number of the last read of any key that hashes to it.
     last_read_by_hash: Box<[AtomicU64]>,
 }
@@ -47,20 +48,20 @@ pub(crate) struct NewestReadTracker {
 impl Default for NewestReadTracker {
     fn default() -> Self {
         let last_read_by_hash = (0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect();
-        NewestReadTracker { process_id: AtomicU64::new(0), count: AtomicU64::new(0), last_read_by_hash }
+        NewestReadTracker { process_id: AtomicU64::new(0), read_count: AtomicU64::new(0), last_read_by_hash }
     }
 }
 
 impl NewestReadTracker {
     /// Records a read of the newest version of `key`. Call it before the read.
     pub(crate) fn record_read(&self, key: &[u8]) {
-        let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.read_count.fetch_add(1, Ordering::SeqCst) + 1;
         self.slot_of(key).fetch_max(number, Ordering::SeqCst);
     }
 
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
     pub(crate) fn record_read_of_all(&self) {
-        let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.read_count.fetch_add(1, Ordering::SeqCst) + 1;
         for slot in &self.last_read_by_hash {
             slot.fetch_max(number, Ordering::SeqCst);
         }
@@ -75,7 +76,7 @@ impl NewestReadTracker {
     /// back with their commits. Returns `None` until the id is set.
     pub(crate) fn read_counter(&self) -> Option<wire::NewestReads> {
         let process_id = self.process_id.load(Ordering::SeqCst);
-        (process_id != 0).then(|| wire::NewestReads { life: process_id, count: self.count.load(Ordering::SeqCst) })
+        (process_id != 0).then(|| wire::NewestReads { life: process_id, count: self.read_count.load(Ordering::SeqCst) })
     }
 
     /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count

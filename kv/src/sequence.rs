@@ -65,6 +65,7 @@ impl Value {
         };
 
         let first = i128::from(first);
+        // The block is cut short at the limit, also if the sequence cycles.
         let room = (i128::from(limit) - first).checked_div(increment.into())? + 1;
         let count = room.min(count.into()).max(1);
         // The block lies within the limits, so the casts cannot overflow.
@@ -155,6 +156,8 @@ impl Allocator {
         let mut count = 0;
         let mut draw = None;
         let definition = request.definition.unwrap_or_default();
+        // A request returns the unused values of an earlier draw, draws new ones, or (with count 0) only reads the
+        // state.
         if let Some(id) = request.give_back {
             self.give_back(id, request.count);
         } else if request.count > 0

@@ -63,15 +63,15 @@ impl SortedRun {
     /// Splits the run before the first row for which `belongs` returns false. `belongs` gets the row's key, and the
     /// run's size in bytes up to and including that row. The first part always has at least one row.
     pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (SortedRun, SortedRun) {
-        let mut border = 0;
+        let mut split_offset = 0;
         for (key, value) in self.rows() {
-            let end = border + HEADER_LEN + key.len() + value.len();
-            if border > 0 && !belongs(key, end) {
+            let end = split_offset + HEADER_LEN + key.len() + value.len();
+            if split_offset > 0 && !belongs(key, end) {
                 break;
             }
-            border = end;
+            split_offset = end;
         }
-        (SortedRun(self.0.slice(..border)), SortedRun(self.0.slice(border..)))
+        (SortedRun(self.0.slice(..split_offset)), SortedRun(self.0.slice(split_offset..)))
     }
 }
 
@@ -100,6 +100,7 @@ impl SortedRunBuilder {
             rests[run_index] = &rests[run_index][len..];
         }
 
+        // Remove the merged rows from the front of each run.
         let lengths = Vec::from_iter(rests.iter().map(|rest| rest.len()));
         for (run, len) in runs.iter_mut().zip(lengths) {
             run.0 = run.0.slice(run.0.len() - len..);
@@ -159,6 +160,7 @@ impl SortedRunBuilder {
             u128::from_ne_bytes(a.0).cmp(&u128::from_ne_bytes(b.0)).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0))
         });
 
+        // Copy the rows in order. Equal keys are now adjacent.
         let mut sorted = SortedRunBuilder(Vec::with_capacity(self.0.len()));
         let mut previous_key = None;
         for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {

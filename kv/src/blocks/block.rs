@@ -43,6 +43,7 @@ impl Block {
         let mut sink = read.scan.start(&spec).map_err(MvccError::Pushdown)?;
         let mut keys = PrefixCompressedKeys::new(common_prefix_len(&range.start, &range.end));
         let mut bytes = 0;
+        // Collect the committed rows until the block is full. The walk reports the part of `range` that they cover.
         let walk = Reader::new(read.snapshot).committed(range, read.ts, limits.max_outdated_keys(), |key, value| {
             sink.push(key, value).map_err(MvccError::Pushdown)?;
             keys.push(key);
@@ -55,6 +56,7 @@ impl Block {
         Ok(Some((Block::new(read, walk.range, walk.newest_ts, spec, keys, columns)?, walk.changed)))
     }
 
+    /// Compresses the keys and columns into a block, and computes each column's minimum and maximum.
     fn new(
         read: &BlockRead<'_>,
         range: KeyRange,
@@ -120,6 +122,7 @@ impl Block {
     /// no other transaction reads those from the new block.
     pub fn merge(&self, read: &BlockRead<'_>, delta: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let slices = self.slices(&self.range, delta);
+        // Collect the keys in the order of the merged rows. Deleted keys have no row, so they are left out.
         let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
@@ -173,6 +176,7 @@ impl Block {
         slices
     }
 
+    /// Builds the columns that the scan `spec` needs from `slices`, which are row ranges of this block and of `delta`.
     fn assemble(
         &self,
         scan: &dyn StoreScan,

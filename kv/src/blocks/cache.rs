@@ -148,6 +148,7 @@ impl BlockCache {
     /// recorded under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
         let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
+        // The new block replaces the overlapping ones. They go even if the new one is not kept.
         self.remove_in(&block.range);
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
@@ -213,7 +214,9 @@ impl BlockCache {
 
         for op in ops {
             match op {
+                // A new version: its engine key is the user key and a timestamp.
                 WriteOp::Put(Cf::Data, key, _) => self.on_key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                // A run: the locks of many keys, packed into one record.
                 _ if let Some(run) = Run::written_by(op) => {
                     if self.follows(&run.first_key(), &run.key) {
                         for key in run.keys() {
@@ -238,6 +241,7 @@ impl BlockCache {
 
     fn on_key_written(&mut self, key: &[u8]) {
         self.mark_outdated(key);
+        // Tell the scans that are building blocks. A watch with too many keys is dropped, so its block is not cached.
         self.watches.retain(|_, (range, keys)| {
             if range.contains(key) {
                 keys.push(Bytes::copy_from_slice(key));
@@ -246,6 +250,8 @@ impl BlockCache {
         });
     }
 
+    /// Records that the cached block with `key`, if any, may lack its newest version. Scans then read it from the
+    /// engine.
     fn mark_outdated(&mut self, key: &[u8]) {
         let max_keys = self.limits.max_outdated_keys();
         let bytes = key.len() + KEY_OVERHEAD_BYTES;

@@ -93,6 +93,7 @@ impl DeltaLayer {
                 },
             };
 
+            // The changed rows must fit into one page of scan results.
             bytes_read += row.value.as_ref().map_or(0, Bytes::len);
             if bytes_read > MAX_BLOCK_BYTES {
                 return Ok(DeltaRead::TooLarge);

@@ -34,6 +34,7 @@ impl PrefixCompressedKeys {
         self.push_suffix(&key[self.prefix_len..]);
     }
 
+    /// Appends a key, given without the common prefix.
     pub(super) fn push_suffix(&mut self, suffix: &[u8]) {
         // The first suffix of another length makes the offsets necessary.
         if self.ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {

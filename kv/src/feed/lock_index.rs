@@ -28,9 +28,9 @@ use crate::mvcc::{
 /// The owner of the ranges in which any transaction may have locks.
 const UNKNOWN_OWNER: Timestamp = Timestamp::ZERO;
 /// Maximum number of extents, since each step looks at all of them. Beyond it, the oldest becomes unknown.
-const MAX_EXTENTS: usize = 64;
+const MAX_TRACKED_TXNS: usize = 64;
 /// An extent that grows beyond this many ranges is replaced by one range that covers them.
-const MAX_RANGES: usize = 4096;
+const MAX_RANGES_PER_TXN: usize = 4096;
 
 /// The key ranges in which one transaction may have locks.
 #[derive(Clone, Default)]
@@ -81,7 +81,7 @@ impl LockIndex {
 
     /// Records that any transaction may have locks in `range`.
     pub(super) fn reset(&mut self, range: &KeyRange) {
-        self.widen(UNKNOWN_OWNER, range.clone());
+        self.add_txn_range(UNKNOWN_OWNER, range.clone());
     }
 
     /// Follows a batch that the engine has written.
@@ -89,6 +89,7 @@ impl LockIndex {
         let mut runs = Vec::new();
         for op in ops {
             match op {
+                // Many locks of one transaction that are packed into one record are tracked by their key range.
                 _ if let Some(run) = Run::written_by(op) => {
                     runs.push(LockRun {
                         owner: crate::txn::runs::owner(&run.key),
@@ -155,13 +156,16 @@ impl LockIndex {
         locks.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
     }
 
+    /// Adds the key range of consecutive locks to their transaction's extent (the ranges where it may have locks).
+    /// Within one table index, the extent's ranges are joined into one.
     fn add_run(&mut self, LockRun { owner, first, mut last }: LockRun) {
         let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
         // The zero byte makes the range's exclusive end the key just after `last`.
         last.push(0);
-        self.widen(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
+        self.add_txn_range(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
 
-        if self.extents.len() > MAX_EXTENTS
+        // Too many transactions are tracked. Keep the oldest one's ranges, but no longer under its name.
+        if self.extents.len() > MAX_TRACKED_TXNS
             && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN_OWNER)
             && let Some(extent) = self.extents.remove(&oldest)
         {
@@ -172,13 +176,13 @@ impl LockIndex {
     }
 
     /// Adds `range` to the extent of `owner`, and returns the extent's ranges.
-    fn widen(&mut self, owner: Timestamp, range: KeyRange) -> &mut RangeSet {
+    fn add_txn_range(&mut self, owner: Timestamp, range: KeyRange) -> &mut RangeSet {
         self.last_revision += 1;
         let extent = self.extents.entry(owner).or_default();
         extent.revision = self.last_revision;
         let ranges = Arc::make_mut(&mut extent.ranges);
         ranges.insert(range);
-        if ranges.len() > MAX_RANGES {
+        if ranges.len() > MAX_RANGES_PER_TXN {
             ranges.fill_gaps(&KeyRange::default());
         }
         ranges
@@ -225,6 +229,7 @@ impl LockSearch<'_> {
     pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
         let hints = self.hints;
         let mut page_end = None;
+        // First try the locks that are listed by key. They are sorted, so the first that blocks is the earliest.
         let listed_keys = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
         for key in listed_keys.iter().take_while(|key| part.contains(key)) {
             page_end = self.blocking_lock(key)?;
@@ -274,6 +279,7 @@ impl LockSearch<'_> {
                 page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), lock: None });
                 break;
             }
+            // A lock that may commit in the feed's interval ends the page. Others are noted, to keep them in the index.
             if let Some(lock) = lock::pending_change(record) {
                 if self.query.waits_for(lock.start_ts, lock.earliest_commit_ts) {
                     page_end = self.blocking_lock(key)?;
@@ -287,6 +293,7 @@ impl LockSearch<'_> {
             self.records += 1;
         }
 
+        // Record only the part that was scanned, since the index forgets that part.
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();
         }

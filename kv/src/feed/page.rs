@@ -22,7 +22,7 @@ use crate::{
 /// are mostly either adjacent or far apart.
 const STEPS_BEFORE_SEEK_TO_LISTED: usize = 2;
 /// The size of the buffers that keys and values are sliced from, so that many changes share one allocation.
-const ARENA_BYTES: usize = 16 << 10;
+const SHARED_BUFFER_BYTES: usize = 16 << 10;
 
 /// Reads the changes of one request, region by region in key order, until the response is full.
 pub(crate) struct PageReader<'a> {
@@ -68,7 +68,7 @@ impl<'a> PageReader<'a> {
         let query = self.query;
         let mut page = RegionFeedPage { range: Some(range.into()), ..Default::default() };
         for part in query.ranges.within(range) {
-            if let Some(PageEnd { key, lock }) = self.read_part(part, &mut page.changes)? {
+            if let Some(PageEnd { key, lock }) = self.read_range_changes(part, &mut page.changes)? {
                 page.more = true;
                 page.resume_key = key;
                 page.lock = lock;
@@ -89,7 +89,11 @@ impl<'a> PageReader<'a> {
 
     /// Reads the changes in one of the query's ranges. Returns where the page ends, if that is before the end of
     /// `part`.
-    fn read_part(&mut self, mut part: KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<PageEnd>, MvccError> {
+    fn read_range_changes(
+        &mut self,
+        mut part: KeyRange,
+        changes: &mut Vec<FeedChange>,
+    ) -> Result<Option<PageEnd>, MvccError> {
         if self.is_full() || self.locks.records >= self.limits.page_records {
             return Ok(Some(PageEnd { key: part.start, lock: None }));
         }
@@ -138,6 +142,7 @@ impl<'a> PageReader<'a> {
                 changes.extend(self.read_version(versions)?);
             }
 
+            // Continue at the cursor: the snapshot has no version between the end of this stretch and there.
             from = match versions.key() {
                 Some(key) => Bytes::copy_from_slice(key),
                 None => return Ok(None),
@@ -200,12 +205,13 @@ impl<'a> PageReader<'a> {
         Ok(Some(change))
     }
 
+    /// Copies `bytes` into a buffer that many changes share, and counts them towards the response's size.
     fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.is_empty() {
             return Bytes::new();
         }
         if self.arena.capacity() < bytes.len() {
-            self.arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
+            self.arena = BytesMut::with_capacity(SHARED_BUFFER_BYTES.max(bytes.len()));
         }
         self.bytes += bytes.len();
         self.arena.extend_from_slice(bytes);

@@ -38,6 +38,7 @@ impl Round {
             self.locks.entry(lock.start_ts).or_default().push(lock);
         }
 
+        // A full page completes its region's range, and a partial one only the keys before its resume key.
         let mut completed_range = KeyRange::from(page.range.unwrap_or_default());
         if page.more {
             self.has_more = true;
@@ -65,6 +66,7 @@ impl LeadershipCheck {
     /// Adds a store's response. Returns the pages, from it or from earlier responses, that count now.
     pub(crate) fn add_response(&mut self, store: StoreId, response: FeedResponse) -> Vec<RegionFeedPage> {
         self.replicas.extend(response.hibernating.iter().map(|replica| (store.0, replica.region_id, replica.term)));
+        // A page without voters comes from a leader with a lease, and needs no confirmation.
         let is_confirmed = |page: &RegionFeedPage| {
             let in_term = |voter: &&u64| self.replicas.contains(&(**voter, page.region_id, page.term));
             page.voters.is_empty() || page.voters.iter().filter(in_term).count() > page.voters.len() / 2

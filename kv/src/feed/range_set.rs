@@ -65,6 +65,7 @@ impl RangeSet {
         let overlapping =
             Vec::from_iter(self.overlap_candidates(range).filter(|member| member.intersect(range).is_some()));
 
+        // Remove each overlapping range, and put back its parts before and after `range`.
         for member in &overlapping {
             self.0.remove(&member.start);
             if member.start < range.start {

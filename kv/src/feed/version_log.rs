@@ -18,7 +18,7 @@ use crate::codec;
 /// The size of a full chunk, in bytes. Each request examines the whole of the newest chunk, while writers wait.
 const MAX_CHUNK_BYTES: usize = 128 << 10;
 /// The log has at least this many chunks when it is full, so that an eviction removes only a small part of it.
-const MIN_CHUNKS: usize = 16;
+const MIN_CHUNKS_IN_FULL_LOG: usize = 16;
 
 /// Engine keys of versions, in the order in which they were written.
 struct VersionKeyChunk {
@@ -48,6 +48,7 @@ fn commit_ts_of(version_key: &[u8]) -> Timestamp {
 }
 
 impl VersionKeyChunk {
+    /// Logs one version. A chunk that becomes full is frozen, so that readers can share it.
     fn push(&mut self, version_key: &[u8]) {
         let commit_ts = commit_ts_of(version_key);
         self.min_commit_ts = self.min_commit_ts.min(commit_ts);
@@ -105,7 +106,7 @@ impl VersionLog {
             full_chunks: VecDeque::new(),
             bytes: 0,
             limit_bytes: memory_bytes,
-            chunk_bytes: (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES),
+            chunk_bytes: (memory_bytes / MIN_CHUNKS_IN_FULL_LOG).min(MAX_CHUNK_BYTES),
             zones: ZoneMap::default(),
         }
     }
@@ -139,6 +140,7 @@ impl VersionLog {
         }
     }
 
+    /// Drops the oldest chunks until the log fits its memory limit.
     fn evict(&mut self) {
         while self.bytes > self.limit_bytes
             && let Some(chunk) = self.full_chunks.pop_front()

@@ -25,7 +25,7 @@ struct Zone {
     max_commit_ts: Timestamp,
     /// Whether `max_commit_ts` also holds for the versions that the store has not written itself.
     is_bounded: bool,
-    /// Whether the zone was cut to the borders of one table index.
+    /// Whether the zone was cut to the boundaries of one table index.
     covers_one_index: bool,
 }
 
@@ -34,7 +34,7 @@ struct Zone {
 pub(super) struct ZoneMap {
     zones: Vec<Zone>,
     /// The position of the zone that was raised last. Consecutive keys mostly share it.
-    last_raised_index: usize,
+    last_updated_zone_index: usize,
     /// How often a bound has become unknown.
     reset_count: u64,
     has_unknown_bounds: bool,
@@ -42,7 +42,7 @@ pub(super) struct ZoneMap {
 
 impl Default for ZoneMap {
     fn default() -> Self {
-        ZoneMap { zones: vec![Zone::default()], last_raised_index: 0, reset_count: 0, has_unknown_bounds: true }
+        ZoneMap { zones: vec![Zone::default()], last_updated_zone_index: 0, reset_count: 0, has_unknown_bounds: true }
     }
 }
 
@@ -50,21 +50,22 @@ impl ZoneMap {
     /// Records that the version with the engine key `version_key` is not listed in the version log.
     pub(super) fn raise(&mut self, version_key: &[u8]) {
         let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
+        // Consecutive keys mostly lie in one zone, so search only if the key is outside the last one.
         let starts_above = |position: usize| self.zones.get(position).is_none_or(|zone| version_key < &zone.start[..]);
-        if starts_above(self.last_raised_index) || !starts_above(self.last_raised_index + 1) {
-            self.last_raised_index = self.position(version_key);
+        if starts_above(self.last_updated_zone_index) || !starts_above(self.last_updated_zone_index + 1) {
+            self.last_updated_zone_index = self.position(version_key);
         }
 
         // Give the key's index a zone of its own, so that its writes do not raise the bounds of its neighbours.
-        if !self.zones[self.last_raised_index].covers_one_index
+        if !self.zones[self.last_updated_zone_index].covers_one_index
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
             self.split_at_boundaries(&keyspace::index_range(keyspace, table, index));
-            self.last_raised_index = self.position(version_key);
-            self.zones[self.last_raised_index].covers_one_index = true;
+            self.last_updated_zone_index = self.position(version_key);
+            self.zones[self.last_updated_zone_index].covers_one_index = true;
         }
 
-        let zone = &mut self.zones[self.last_raised_index];
+        let zone = &mut self.zones[self.last_updated_zone_index];
         zone.max_commit_ts = zone.max_commit_ts.max(commit_ts);
     }
 
@@ -115,7 +116,7 @@ impl ZoneMap {
         self.zones.partition_point(|zone| &zone.start[..] <= key) - 1
     }
 
-    /// Makes zones start at both borders of `range`.
+    /// Makes zones start at both boundaries of `range`.
     fn split_at_boundaries(&mut self, range: &KeyRange) {
         // Make room by joining neighbours. That only loosens their bounds.
         if self.zones.len() + 2 > MAX_ZONES {
@@ -128,10 +129,10 @@ impl ZoneMap {
             self.zones = self.zones.chunks(2).map(join).collect();
         }
 
-        for border in [&range.start, &range.end] {
-            let position = self.position(border);
-            if self.zones[position].start != *border {
-                let zone = Zone { start: Bytes::copy_from_slice(border), ..self.zones[position].clone() };
+        for boundary in [&range.start, &range.end] {
+            let position = self.position(boundary);
+            if self.zones[position].start != *boundary {
+                let zone = Zone { start: Bytes::copy_from_slice(boundary), ..self.zones[position].clone() };
                 self.zones.insert(position + 1, zone);
             }
         }

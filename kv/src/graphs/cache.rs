@@ -16,7 +16,7 @@ use crate::{codec, mvcc::lock};
 /// A graph with more changed keys than this is dropped. It is about the number of vectors in a region.
 pub(crate) const MAX_CHANGED_KEYS: usize = 65_536;
 /// The maximum number of graphs that are built at the same time. Each build occupies a thread.
-const MAX_BUILDS: usize = 4;
+const MAX_CONCURRENT_BUILDS: usize = 4;
 /// A graph that was searched within this time is not evicted, because building it again takes seconds.
 const EVICTION_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The minimum age of a graph that is replaced by another for the same range, so that failing builds do not loop.
@@ -127,7 +127,9 @@ impl<G> GraphCache<G> {
         }
         for op in ops {
             match op {
+                // A new version: its engine key is the user key and a timestamp.
                 WriteOp::Put(Cf::Data, key, _) => self.mark_changed(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                // A run: the locks of many keys, packed into one record.
                 _ if let Some(run) = Run::written_by(op) => {
                     for key in run.keys() {
                         self.mark_changed(&key);
@@ -142,6 +144,7 @@ impl<G> GraphCache<G> {
         }
     }
 
+    /// Records a write of `key` in each graph whose range contains it. Searches then read the key from the row store.
     fn mark_changed(&mut self, key: &[u8]) {
         self.last_sequence += 1;
         let mut has_overflow = false;
@@ -151,6 +154,7 @@ impl<G> GraphCache<G> {
             entry.mark_changed(key, self.last_sequence);
             has_overflow |= entry.changed_keys.len() > MAX_CHANGED_KEYS;
         }
+        // A graph that is this far behind is dropped, which bounds the memory for changed keys.
         if has_overflow {
             self.entries.retain(|_, entry| entry.changed_keys.len() <= MAX_CHANGED_KEYS);
         }
@@ -197,8 +201,8 @@ impl<G> GraphCache<G> {
         BTreeMap::from_iter(parts).into_values().collect()
     }
 
-    /// Lets the builds that have not reached the region border `key` yet end there, so that a split wastes no work.
-    fn shorten_builds(&mut self, key: &Bytes) {
+    /// Lets the builds that have not reached the region boundary `key` yet end there, so that a split wastes no work.
+    fn end_builds_at_boundary(&mut self, key: &Bytes) {
         for (_, entry) in
             self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == Phase::Building)
         {
@@ -210,8 +214,9 @@ impl<G> GraphCache<G> {
 
     /// Decides whether to build a graph for `range`, which is one region's part of an index.
     pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphBuildNeed {
-        self.shorten_builds(&range.start);
-        self.shorten_builds(&range.end);
+        // The region may have been split since a build of a larger range began.
+        self.end_builds_at_boundary(&range.start);
+        self.end_builds_at_boundary(&range.end);
 
         let is_own = |entry: &&Entry<G>| entry.planned_range == *range && *entry.index_spec == *index;
         if let Some(entry) =
@@ -221,21 +226,22 @@ impl<G> GraphCache<G> {
                 return GraphBuildNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow =
-                entry.built_up_to < entry.planned_range.end && self.bytes() + 2 * entry.bytes() <= self.build_bytes();
+            let can_grow = entry.built_up_to < entry.planned_range.end
+                && self.bytes() + 2 * entry.bytes() <= self.build_memory_limit();
             if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < MIN_REBUILD_INTERVAL {
                 return GraphBuildNeed::Nothing;
             }
         }
 
-        if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_BUILDS {
+        // Each build occupies a thread, and starts only if a quarter of the memory is free.
+        if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_CONCURRENT_BUILDS {
             return GraphBuildNeed::Wait;
         }
         if self.make_room(self.memory_bytes / 4 * 3, now) { GraphBuildNeed::Build } else { GraphBuildNeed::Nothing }
     }
 
     /// The memory that builds may fill. The rest is left for updates.
-    fn build_bytes(&self) -> usize {
+    fn build_memory_limit(&self) -> usize {
         self.memory_bytes / 8 * 7
     }
 
@@ -280,12 +286,13 @@ impl<G> GraphCache<G> {
         entry.built_up_to = built_up_to;
         entry.graph_bytes = graph_bytes;
         entry.last_used = now;
+        // A locked key may get a new version, so searches must read it from the row store.
         for key in locked_keys {
             entry.mark_changed(key, self.last_sequence);
         }
 
         let rest = KeyRange::new(entry.built_up_to.clone(), entry.planned_range.end.clone());
-        let has_room = self.make_room(self.build_bytes(), now);
+        let has_room = self.make_room(self.build_memory_limit(), now);
         (has_room && rest.start < rest.end).then_some(rest)
     }
 
@@ -304,6 +311,8 @@ impl<G> GraphCache<G> {
 
         let planned_range = entry.planned_range.clone();
         let range = entry.tracked_range.clone();
+        // An older graph is replaced if the new one covers its range, or if it is left from a failed build of that
+        // range.
         let is_replaced = |old: &Entry<G>| {
             range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned_range)
         };

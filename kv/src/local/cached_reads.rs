@@ -30,6 +30,7 @@ fn scanned_keys(txn: &Txn) -> Option<Vec<Bytes>> {
     Some(page.rows.into_pairs().map(|(key, _)| key).collect())
 }
 
+/// Cached gets and scans include the transaction's buffered writes. A statement's view taken before them does not.
 #[tokio::test]
 async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
     let local = start_cached_store().await;
@@ -43,6 +44,7 @@ async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
     assert_eq!(scanned_keys(&earlier), Some(vec![A, B]));
 }
 
+/// The cache declines (`None`) reads at the special timestamps, at a fresh snapshot, and below the GC safe point.
 #[tokio::test]
 async fn special_and_collected_timestamps_need_a_request() {
     let local = start_cached_store().await;

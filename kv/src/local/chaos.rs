@@ -10,14 +10,14 @@ use crate::{ClientConfig, CommitOptions, Error, ScanOptions, client::Txn, plante
 struct FaultyRpc {
     service: Service,
     clock: Arc<dyn Clock>,
-    state: AtomicU64,
+    rng_state: AtomicU64,
     lost_messages: AtomicU32,
 }
 
 impl FaultyRpc {
     fn random_below(&self, sides: u64) -> u64 {
         let step = |x: u64| x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let before = self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |x| Some(step(x))).unwrap();
+        let before = self.rng_state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |x| Some(step(x))).unwrap();
         (step(before) >> 33) % sides
     }
 
@@ -41,6 +41,7 @@ impl Rpc for FaultyRpc {
             self.lost_messages.fetch_add(1, Ordering::Relaxed);
             Err(RpcError::Lost(store, "on a bad wire".into()))
         };
+        // Of 20 calls, one is never sent, two lose the response, two time out and arrive late, and one arrives twice.
         match self.random_below(20) {
             0 => Err(RpcError::Unreachable(store, "a bad wire".into())),
             1 | 2 => {
@@ -108,11 +109,14 @@ async fn total_balance(txn: &Txn) -> Result<i64, Error> {
     Ok(sum)
 }
 
+/// Runs concurrent transfers over a faulty network, with the bug in `plant` if any. Panics if a snapshot has the wrong
+/// total, or if a transfer's reported outcome is not what was stored.
 async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
     let service = local.service.clone();
     let clock = local.clock.clone();
-    let wire = Arc::new(FaultyRpc { service, clock, state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
+    let wire =
+        Arc::new(FaultyRpc { service, clock, rng_state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
 
@@ -138,6 +142,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     };
     let workers = (0..WORKERS).map(|n| tokio::runtime::Handle::current().spawn(worker(n)));
 
+    // Each transfer has also inserted a receipt, which shows whether it was committed.
     let mut committed = 0;
     for outcomes in workers.collect::<Vec<_>>() {
         for (receipt, outcome) in outcomes.await.unwrap() {
@@ -189,6 +194,7 @@ impl Rpc for DelayedPrewriteRpc {
     }
 }
 
+/// Two commits write "h" and "t", and each is delayed so that it meets the other's lock. The older one must fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);

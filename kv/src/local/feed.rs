@@ -58,6 +58,8 @@ async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
     reply.response.body.unwrap()
 }
 
+/// The feed returns the same changes whether or not it was read before, and with an index too small to list anything. A
+/// commit that only locks a key is no change of it.
 #[tokio::test]
 async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
     for (limits, is_followed) in [(FeedLimits::default(), true), (FeedLimits::default(), false), (TINY_LIMITS, true)] {
@@ -84,6 +86,8 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
     }
 }
 
+/// The feed does not wait for open transactions that have spilled their writes (`make_room`). It pushes their commit
+/// above its interval, and later returns all changes of the committed one and none of the other.
 #[tokio::test]
 async fn a_large_transaction_is_pushed_and_comes_whole() {
     for limits in [FeedLimits::default(), TINY_LIMITS] {
@@ -104,6 +108,7 @@ async fn a_large_transaction_is_pushed_and_comes_whole() {
     }
 }
 
+/// A feed read waits for two prewritten keys. Once the primary is committed, it commits the other and returns both.
 #[tokio::test]
 async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
     let local = start_store(FeedLimits::default());
@@ -133,6 +138,8 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
     assert_eq!(changes.await, "a:>1 k:>1");
 }
 
+/// A reader may push a large transaction's commit above its snapshot (`pass_ts`). After a commit attempt has failed for
+/// that reason, the next push is refused, so that readers cannot starve the commit.
 #[tokio::test]
 async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
     let local = start_store(FeedLimits::default());
@@ -153,6 +160,7 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
     }
 }
 
+/// Rows loaded without a transaction are not in the feed, but appear as the old value of a later write.
 #[tokio::test]
 async fn a_bulk_load_is_an_old_value_but_no_change() {
     let local = start_store(FeedLimits::default());
@@ -165,6 +173,7 @@ async fn a_bulk_load_is_an_old_value_but_no_change() {
     assert_eq!(changes_since(&local, start).await, "a:0>1");
 }
 
+/// A feed read is refused if it starts below the GC safe point, or ends in the future.
 #[tokio::test]
 async fn a_step_stays_between_the_safe_point_and_the_present() {
     let local = start_store(FeedLimits::default());

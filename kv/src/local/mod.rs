@@ -68,20 +68,20 @@ pub struct LocalKv {
 }
 
 impl LocalKv {
-    /// Starts a kv layer with a region boundary at each of `borders` (sorted). Pushed-down scans go to `scan`.
-    pub fn start(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>) -> Self {
-        Self::start_with(borders, scan, ClientConfig::default())
+    /// Starts a kv layer with a region boundary at each of `boundaries` (sorted). Pushed-down scans go to `scan`.
+    pub fn start(boundaries: &[Bytes], scan: Option<Arc<dyn StoreScan>>) -> Self {
+        Self::start_with(boundaries, scan, ClientConfig::default())
     }
 
     /// Like `start`, with the given client settings. A bug injected by `config.plant` is injected into the store too.
-    pub fn start_with(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
-        Self::start_on(Arc::default(), borders, scan, config)
+    pub fn start_with(boundaries: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
+        Self::start_on(Arc::default(), boundaries, scan, config)
     }
 
     /// Like `start_with`, on a clock that advances by a millisecond for every few turns of a single-threaded runtime.
     /// The order of events then does not depend on the machine's load.
     #[cfg(test)]
-    fn start_in_virtual_time(borders: &[Bytes], config: ClientConfig) -> Self {
+    fn start_in_virtual_time(boundaries: &[Bytes], config: ClientConfig) -> Self {
         let (time, virtual_time) = tokio::sync::watch::channel(Instant::default());
         LocalSpawn.spawn(Box::pin(async move {
             loop {
@@ -93,16 +93,17 @@ impl LocalKv {
         }));
 
         let clock = LocalClock { virtual_time: Some(virtual_time), ..LocalClock::default() };
-        Self::start_on(Arc::new(clock), borders, None, config)
+        Self::start_on(Arc::new(clock), boundaries, None, config)
     }
 
+    /// Wires up one in-memory store, its service, a PD and a client, all on `clock`.
     fn start_on(
         clock: Arc<LocalClock>,
-        borders: &[Bytes],
+        boundaries: &[Bytes],
         scan: Option<Arc<dyn StoreScan>>,
         config: ClientConfig,
     ) -> Self {
-        let regions: Arc<Vec<Arc<Region>>> = Arc::new(regions_split_at(borders));
+        let regions: Arc<Vec<Arc<Region>>> = Arc::new(regions_split_at(boundaries));
         let spawn: Arc<dyn Spawn> = Arc::new(LocalSpawn);
         let pd = Arc::new(LocalPd::new(regions.clone(), clock.clone()));
         let store = Arc::new(LocalStore {
@@ -112,7 +113,7 @@ impl LocalKv {
             term: AtomicU64::new(TERM.0),
             tenure: Mutex::default(),
             replication_gate: Default::default(),
-            refuse_one_in: AtomicU64::new(0),
+            refuse_every_nth_proposal: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
         });
 
@@ -131,7 +132,7 @@ impl LocalKv {
     /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
     /// off.
     pub fn refuse_one_of(&self, proposals: u64) {
-        self.store.refuse_one_in.store(proposals, Ordering::SeqCst);
+        self.store.refuse_every_nth_proposal.store(proposals, Ordering::SeqCst);
     }
 
     /// Moves all regions to a later term, as if another store had led them in between.
@@ -141,9 +142,10 @@ impl LocalKv {
     }
 }
 
-fn regions_split_at(borders: &[Bytes]) -> Vec<Arc<Region>> {
-    let starts = std::iter::once(Bytes::new()).chain(borders.iter().cloned());
-    let ends = borders.iter().cloned().chain(std::iter::once(Bytes::new()));
+/// Returns regions that cover all keys, with a boundary at each of the given keys and one replica each.
+fn regions_split_at(boundaries: &[Bytes]) -> Vec<Arc<Region>> {
+    let starts = std::iter::once(Bytes::new()).chain(boundaries.iter().cloned());
+    let ends = boundaries.iter().cloned().chain(std::iter::once(Bytes::new()));
     let region = |(position, (start, end))| {
         // Start at 2: region 1 is reserved for PD.
         let id = RegionId(position as u64 + 2);
@@ -164,7 +166,7 @@ struct LocalStore {
     /// Proposals wait while a test holds this lock for writing.
     replication_gate: tokio::sync::RwLock<()>,
     /// One in this many proposals is refused; zero means none.
-    refuse_one_in: AtomicU64,
+    refuse_every_nth_proposal: AtomicU64,
     proposal_count: AtomicU64,
 }
 
@@ -190,6 +192,8 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
             Some(Kind::DeleteRange(delete)) => {
                 ops.push(WriteOp::DeleteRange(delete.cf(), delete.start_key, delete.end_key))
             }
+            // A move copies a record's tail behind a new prefix, and deletes the source. It turns a lock into a
+            // version.
             Some(Kind::Move(op)) => {
                 let from_cf: Cf = op.from_cf();
                 let source = snapshot.get(from_cf, &op.from_key)?.filter(|source| source.len() as u64 >= op.offset);
@@ -198,10 +202,13 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
                 ops.push(WriteOp::Put(op.to_cf(), op.to_key, value.into()));
                 ops.push(WriteOp::Delete(from_cf, op.from_key));
             }
+            // A file of sorted records, from a bulk load.
             Some(Kind::Ingest(ingest)) => {
                 engine.ingest_file(ingest.cf(), ingest.file.clone())?;
                 engine.observer().ingested(&ingest);
             }
+            // A run packs many locks into one record. Unpacking commits them as versions; dissolving makes them single
+            // locks.
             Some(Kind::Unpack(unpack)) => {
                 ops.extend(Run::read(&*snapshot, &unpack.key)?.iter().flat_map(|run| run.unpack(&unpack)))
             }
@@ -281,14 +288,16 @@ impl RegionStore for LocalStore {
     fn resolve(&self, _ts: Timestamp, _regions: Vec<(RegionId, Epoch)>) {}
 
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
+        // A test may hold proposals back, as if replication were slow.
         if self.replication_gate.try_read().is_err() {
             drop(self.replication_gate.read().await);
         }
 
+        // A test may have every n-th proposal refused, as after a region split.
         let region = self.find(target)?;
-        let refuse_one_in = self.refuse_one_in.load(Ordering::SeqCst);
+        let refuse_every_nth_proposal = self.refuse_every_nth_proposal.load(Ordering::SeqCst);
         let proposal_number = self.proposal_count.fetch_add(1, Ordering::SeqCst);
-        if refuse_one_in > 0 && proposal_number.is_multiple_of(refuse_one_in) {
+        if refuse_every_nth_proposal > 0 && proposal_number.is_multiple_of(refuse_every_nth_proposal) {
             return Err(RegionError::epoch_mismatch(&[&region]).into());
         }
 
@@ -378,8 +387,8 @@ impl Clock for LocalClock {
 
     fn wall_ms(&self) -> u64 {
         /// The wall clock starts at 2026-01-01, so that tests see the same time in every run.
-        const EPOCH_MS: u64 = 1_767_225_600_000;
-        EPOCH_MS + self.now().0.as_millis() as u64
+        const WALL_CLOCK_START_MS: u64 = 1_767_225_600_000;
+        WALL_CLOCK_START_MS + self.now().0.as_millis() as u64
     }
 }
 
@@ -407,7 +416,7 @@ pub struct LocalPd {
     next_id: AtomicU64,
     catalog: Mutex<CatalogLeases>,
     published_version: tokio::sync::watch::Sender<u64>,
-    version_acked: tokio::sync::Notify,
+    catalog_version_acknowledged: tokio::sync::Notify,
     deadlocks: Mutex<Detector>,
     safe_point: AtomicU64,
     service_safe_points: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
@@ -429,7 +438,7 @@ impl LocalPd {
             next_id: AtomicU64::new(1000),
             catalog: Mutex::default(),
             published_version: tokio::sync::watch::Sender::new(0),
-            version_acked: tokio::sync::Notify::new(),
+            catalog_version_acknowledged: tokio::sync::Notify::new(),
             deadlocks: Mutex::default(),
             safe_point: AtomicU64::new(0),
             service_safe_points: Mutex::default(),
@@ -497,8 +506,8 @@ impl Pd for LocalPd {
     }
 
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError> {
-        let is_border = |key: &Bytes| self.regions.iter().any(|region| region.range.start == *key);
-        if !keys.iter().all(is_border) {
+        let is_boundary = |key: &Bytes| self.regions.iter().any(|region| region.range.start == *key);
+        if !keys.iter().all(is_boundary) {
             return Err(PdError::Refused("regions of a local store stay as they are".into()));
         }
         Ok(vec![])
@@ -523,14 +532,17 @@ impl Pd for LocalPd {
         acknowledged: u64,
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError> {
+        // Record the gateway's version at once, and wake the publishers that wait for it.
         let mut published = self.published_version.subscribe();
         let expires = || Timestamp::new(self.now().physical_ms() + CATALOG_LEASE.as_millis() as u64, 0);
         self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
-        self.version_acked.notify_waiters();
+        self.catalog_version_acknowledged.notify_waiters();
 
+        // Long poll: answer when a newer catalog version is published, or after `wait`.
         let newer = published.wait_for(|&version| version > acknowledged).map(|_| ());
         futures::future::select(Box::pin(newer), self.clock.sleep(wait)).await;
 
+        // The lease counts from the response.
         let expires = expires();
         let mut catalog = self.catalog.lock();
         catalog.gateways.insert(gateway, (acknowledged, expires));
@@ -539,9 +551,9 @@ impl Pd for LocalPd {
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {
         /// A short lease, so that the store learns a new safe point quickly.
-        const LEASE_MS: u64 = 1;
+        const SAFE_POINT_LEASE_MS: u64 = 1;
         let refuse_below = self.safe_point.load(Ordering::SeqCst);
-        Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: LEASE_MS })
+        Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: SAFE_POINT_LEASE_MS })
     }
 
     async fn service_safe_points(
@@ -555,6 +567,8 @@ impl Pd for LocalPd {
         let mut answer = proto::wire::ServiceSafePointsResponse::default();
         services.retain(|_, point| point.expires_ms > now_ms);
 
+        // A service safe point holds garbage collection back. An `obstacle` is the timestamp that rules the request
+        // out.
         match request.change {
             None => answer.points = services.values().cloned().collect(),
             Some(Change::Set(claim)) if claim.ts < safe_point => answer.obstacle = Some(safe_point),
@@ -590,7 +604,7 @@ impl Pd for LocalPd {
         self.published_version.send_replace(version);
         loop {
             // Listen before the check, so that an acknowledgement in between is not missed.
-            let acknowledgement = self.version_acked.notified();
+            let acknowledgement = self.catalog_version_acknowledged.notified();
             let now = self.now();
             let lagging_lease_end = |&(acked_version, expires): &(u64, Timestamp)| {
                 (acked_version < version && expires > now).then_some(expires)
@@ -599,6 +613,7 @@ impl Pd for LocalPd {
                 return Ok(());
             };
 
+            // Wait for the next acknowledgement, or until the leases of the lagging gateways have expired.
             let remaining = Duration::from_millis(lease_end.physical_ms().saturating_sub(now.physical_ms()) + 1);
             futures::future::select(Box::pin(acknowledgement), self.clock.sleep(remaining)).await;
         }

@@ -62,8 +62,8 @@ async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
 /// Fetches a timestamp for a 1PC of "e", commits a write of "a", and only then sends the 1PC. Returns the commit
 /// timestamp of "a", and the response to the 1PC.
 ///
-/// With `looked_at`, "e" is read just before the 1PC. With `exact`, the 1PC must use exactly its old timestamp.
-async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
+/// With `is_key_read`, "e" is read just before the 1PC. With `is_exact`, the 1PC must use exactly its old timestamp.
+async fn run_overtaken_1pc(is_key_read: bool, is_exact: bool) -> (Timestamp, wire::PrewriteResponse) {
     let local = start_store();
     // These writes make both leaders sync `max_ts` with PD.
     write(&local.client, "a", "old").await;
@@ -74,7 +74,7 @@ async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::Pr
     let start_ts = local.client.timestamp().await.unwrap().0;
     let early_ts = local.client.timestamp().await.unwrap().0;
     let other_commit_ts = write(&local.client, "a", "new").await;
-    if looked_at {
+    if is_key_read {
         assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(b("old")));
     }
 
@@ -82,8 +82,8 @@ async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::Pr
         mutations: vec![Mutation { key: b("e"), value: b("new"), ..Default::default() }],
         primary: b("e"),
         start_ts,
-        min_commit_ts: if exact { 0 } else { early_ts },
-        validated_ts: if exact { early_ts } else { 0 },
+        min_commit_ts: if is_exact { 0 } else { early_ts },
+        validated_ts: if is_exact { early_ts } else { 0 },
         try_one_pc: true,
         ttl_ms: 60_000,
         newest_reads,
@@ -98,10 +98,13 @@ async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::Pr
 
 #[tokio::test]
 async fn a_write_comes_after_a_read_that_missed_it_and_all_that_had_ended_before() {
-    let (ended, response) = run_overtaken_1pc(true, false).await;
+    let is_key_read = true;
+    let is_exact = false;
+    let (ended, response) = run_overtaken_1pc(is_key_read, is_exact).await;
     assert!(response.one_pc_commit_ts > ended.0, "{response:?}, the other one at {ended}");
     // If the 1PC may not move to a later timestamp, it falls back to two-phase commit.
-    let (_, response) = run_overtaken_1pc(true, true).await;
+    let is_exact = true;
+    let (_, response) = run_overtaken_1pc(is_key_read, is_exact).await;
     assert!(response.one_pc_commit_ts == 0 && response.errors.is_empty() && response.min_commit_ts > 0, "{response:?}");
 }
 
@@ -111,6 +114,7 @@ async fn a_write_that_nobody_has_missed_keeps_its_timestamp() {
     assert!(response.one_pc_commit_ts != 0 && response.one_pc_commit_ts < ended.0, "{response:?}");
 }
 
+/// A range scan that the row cache answers is repeatable, and respects locks, like one from the engine.
 #[tokio::test]
 async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     let local = start_store();

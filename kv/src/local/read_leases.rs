@@ -72,6 +72,7 @@ async fn a_write_under_a_lease_is_found() {
     assert!(local.clock.now() < end);
 }
 
+/// While a write of a table is held back in replication, no read lease on that table is granted.
 #[tokio::test]
 async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_applied() {
     let (local, _) = start(PlantedSlot::default()).await;
@@ -85,6 +86,8 @@ async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_appli
     assert!(gets_lease(&local, TABLE + 1).await);
 }
 
+/// A one-phase commit of a leased table has timestamps from before another commit. It must commit above that one. If it
+/// demands its exact old timestamp, it falls back to two phases (`commit_ts` 0).
 #[tokio::test]
 async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
     for is_exact in [false, true] {
@@ -110,6 +113,8 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
     }
 }
 
+/// During a read lease, a leader transfer passes on its remaining time, a range deletion is refused, and a bulk load
+/// waits for its end.
 #[tokio::test]
 async fn handovers_range_deletions_and_loads_respect_a_lease() {
     let (local, end) = start(PlantedSlot::default()).await;

@@ -95,6 +95,7 @@ async fn detects_early_lock_release() {
     assert!(run_increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
 }
 
+/// Locking a row returns its newest value, not the snapshot's, and fails other writers. A missing row is not locked.
 #[tokio::test]
 async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     let local = start_store();
@@ -114,6 +115,7 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     write(&local.client, &[("a", "5")]).await;
 }
 
+/// On a row that another transaction has locked, NOWAIT fails, SKIP LOCKED skips it, and a bounded wait times out.
 #[tokio::test]
 async fn nowait_skip_and_a_time_limit() {
     let local = start_store();
@@ -135,6 +137,7 @@ async fn nowait_skip_and_a_time_limit() {
     assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
+/// A rollback to a savepoint releases the row locked after it ("e"), and keeps the one locked before ("a").
 #[tokio::test]
 async fn a_savepoint_gives_up_what_was_locked_since() {
     let local = start_store();
@@ -152,6 +155,7 @@ async fn a_savepoint_gives_up_what_was_locked_since() {
     assert_eq!(waiting.await, Ok(single_value("1")));
 }
 
+/// Two transactions each wait for the other's row. The younger fails with the cycle, and the older gets its row.
 #[tokio::test]
 async fn deadlock_aborts_youngest_txn() {
     let local = start_store();
@@ -187,6 +191,7 @@ fn lock_request(key: &str, owner: Timestamp) -> wire::kv_request::Body {
     wire::kv_request::Body::LockRows(request)
 }
 
+/// A deadlock is found, with the right wait, although its victim also has an abandoned entry in another lock queue.
 #[tokio::test]
 async fn stale_waiter_hides_no_deadlock() {
     let local = start_store();
@@ -214,6 +219,7 @@ async fn stale_waiter_hides_no_deadlock() {
     assert_eq!(deadlock.cycle[0].key, "a");
 }
 
+/// A commit checks that it still holds the rows that it has locked but not written. A leader change loses them.
 #[tokio::test]
 async fn locks_without_a_write_are_proven_at_commit() {
     let local = start_store();
@@ -319,6 +325,7 @@ async fn proving_row_locks_before_the_commit_timestamp_is_found() {
     assert_eq!(run_lost_lock_scenario(plant).await, Some(b("2")));
 }
 
+/// Heartbeats keep a row lock beyond its time to live. Once its transaction is dropped, a waiter gets the row.
 #[tokio::test]
 async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     let local = start_store();
@@ -339,6 +346,7 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
+/// A transaction that stops waiting for a row and rolls back does not block later ones.
 #[tokio::test]
 async fn cancelled_wait_leaves_no_lock() {
     let local = start_store();
@@ -457,6 +465,7 @@ async fn showing_an_undecided_commit_is_found() {
     assert_eq!(is_commit_visible_before_replication(plant, false).await, [true; 2]);
 }
 
+/// Of five inserted keys, only the one that was locked, had no row since the start, and is not deleted again is new.
 #[tokio::test]
 async fn a_row_is_new_only_if_its_key_was_free_since_the_start() {
     let local = start_store();
@@ -492,6 +501,7 @@ async fn an_unlocked_duplicate_cannot_be_changed() {
     assert!(!finds_unlocked_duplicate(PlantedSlot::of(crate::planted::Planted::TrustUnlockedInsert)).await);
 }
 
+/// As for SKIP LOCKED with a LIMIT, the leader passes over locked and missing rows, and stops at the requested count.
 #[tokio::test]
 async fn the_leader_locks_the_first_free_candidates_and_no_others() {
     let local = start_store();

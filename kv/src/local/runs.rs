@@ -91,6 +91,7 @@ async fn no_run_stays_below_the_safe_point(local: LocalKv) -> bool {
     !has_runs(&local) && read(&local).await == "new"
 }
 
+/// Validating a serializable read of "l" must meet its lock, although that lies in the middle of a run (packed locks).
 async fn validation_stops_inside_a_run(local: LocalKv) -> bool {
     let start_ts = local.pd.now().0;
     let spans = vec![(&KeyRange::new("l", "m")).into()];

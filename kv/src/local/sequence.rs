@@ -21,6 +21,7 @@ async fn stored(local: &LocalKv) -> i64 {
     Value::decode(&local.client.get_latest(&KEY).await.unwrap().unwrap()).unwrap().last
 }
 
+/// After each draw, a background write keeps the stored state at least half a reserve (16 values) ahead.
 #[tokio::test]
 async fn the_reserve_is_refilled_ahead_of_need() {
     let local = LocalKv::start(&[], None);
@@ -35,6 +36,8 @@ async fn the_reserve_is_refilled_ahead_of_need() {
     }
 }
 
+/// Draws 1 + 2 + … + 100 = 5050 values while every third write is refused. A flush stores exactly the last value, and
+/// so does each draw while the flush's guard is held.
 #[tokio::test]
 async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
     let local = LocalKv::start(&[], None);
@@ -50,6 +53,7 @@ async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
     assert_eq!(stored(&local).await, 5052);
 }
 
+/// The values reserved in memory are given up when the increment changes, or a transaction writes the sequence's key.
 #[tokio::test]
 async fn a_reserve_ends_with_its_version_and_its_definition() {
     let local = LocalKv::start(&[], None);
@@ -63,6 +67,7 @@ async fn a_reserve_ends_with_its_version_and_its_definition() {
     assert_eq!(draw(&local, by_hundred, 1).await.last_value, 107);
 }
 
+/// Gives back 4 of 10 drawn values, which the next draw reuses. Repeating that request has no effect.
 #[tokio::test]
 async fn only_the_last_draw_is_given_back_and_only_once() {
     let local = LocalKv::start(&[], None);

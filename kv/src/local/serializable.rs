@@ -58,6 +58,7 @@ fn conflict(key: &str) -> Result<(), Error> {
     Err(Error::ReadConflict { key: b(key) })
 }
 
+/// Each of two transactions reads the key that the other writes. The second to commit fails and leaves nothing.
 #[tokio::test]
 async fn write_skew_commits_only_one() {
     // Three cases: both keys in one region, in two regions, and in two regions with extra writes in a third.
@@ -83,6 +84,8 @@ async fn write_skew_commits_only_one() {
     }
 }
 
+/// Inserting "a2" fails the transactions that saw it absent, by key or by a scan, but not one that scanned around it.
+/// The committed reader keeps them from being serialized before the insert.
 #[tokio::test]
 async fn absent_keys_count_as_reads() {
     let local = start_store();
@@ -103,6 +106,8 @@ async fn absent_keys_count_as_reads() {
     assert_eq!(commit(&elsewhere).await, Ok(()));
 }
 
+/// A row that was locked and released, by a savepoint or directly, still counts as read. So a later write of it fails
+/// the commit. The committed reader of "d" rules out an earlier serial position.
 #[tokio::test]
 async fn rows_that_were_locked_and_let_go_were_read() {
     let local = start_store();
@@ -138,6 +143,7 @@ async fn commit_put(local: &LocalKv, key: &str) -> Result<(), Error> {
     commit(&txn).await
 }
 
+/// Serializable transactions fail only if they really conflict.
 #[tokio::test]
 async fn no_false_conflicts() {
     let local = start_store();
@@ -168,6 +174,7 @@ async fn no_false_conflicts() {
     assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Err(Error::Conflict { key: b("a") })));
 }
 
+/// A task that keeps reading the same keys never fails a writer, whether that touches one, two or three regions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn later_reads_of_others_are_no_conflict() {
     let local = start_store();
@@ -201,6 +208,7 @@ async fn later_reads_of_others_are_no_conflict() {
     reading.await.unwrap();
 }
 
+/// Commits both sides of a write skew in parallel, over one to three regions. Exactly one must fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_at_the_same_time_exactly_one_commits() {
     for (one, two, more) in [("a", "b", false), ("a", "e", false), ("a", "e", true)] {
@@ -229,6 +237,8 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
     }
 }
 
+/// A transaction with a stale read commits by being serialized before the write that it has missed. A snapshot that
+/// sees that write but not this commit then fails. An older one succeeds, unless it also writes.
 #[tokio::test]
 async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_it() {
     // The writes are in the region of the read, in another region, or in two regions.
@@ -264,6 +274,8 @@ async fn the_first_of_several_changes_decides_the_position() {
     assert_eq!(commit(&txn).await, conflict("a"));
 }
 
+/// A transaction with a stale read cannot take an earlier serial position once it has read a later commit, or once a
+/// reader has declared a later snapshot safe from such reordering.
 #[tokio::test]
 async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snapshot() {
     let local = start_store();

@@ -27,9 +27,9 @@ struct LockCheckCounter {
 #[async_trait]
 impl Rpc for LockCheckCounter {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
-        let is_proof =
+        let is_lock_check =
             matches!(&request.body, Some(Body::RowLocks(row_locks)) if row_locks.action() == RowLocksAction::Check);
-        self.count.fetch_add(is_proof.into(), Ordering::Relaxed);
+        self.count.fetch_add(is_lock_check.into(), Ordering::Relaxed);
         if matches!(request.body, Some(Body::Prewrite(_))) {
             let delay = *self.prewrite_delay.lock();
             self.clock.sleep(delay).await;
@@ -91,8 +91,9 @@ async fn lose_lock(txn: &Txn) {
     txn.client().release_rows_and_wait(txn.start_ts(), [(STORE, vec![PARENT])].into()).await;
 }
 
+/// The lease of the parent row's lock proves that it is held. Only after the lease has expired is a check sent.
 #[tokio::test]
-async fn a_child_commits_without_a_check_while_its_lease_is_young() {
+async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
     for (count, age, checks) in [(1, Duration::ZERO, 0), (2, Duration::ZERO, 0), (2, LOCK_LEASE, 1)] {
         let (local, client, lock_checks) = start(PlantedSlot::default()).await;
         let child = add_children(&client, count).await;
@@ -152,6 +153,8 @@ async fn an_abandoned_commit_keeps_its_locks_for_their_lease() {
     assert!(local.clock.now().since(start) >= LOCK_LEASE);
 }
 
+/// A new leader grants no row locks during a grace period. Its direct predecessor can shorten that to the end of the
+/// last lock lease that it has granted. A handover from an older term changes nothing.
 #[tokio::test]
 async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_last_lease() {
     for (has_lease, terms_back, pause) in
@@ -171,6 +174,7 @@ async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_la
     }
 }
 
+/// Deleting a parent row needs no separate lock check, but fails if the row lock was released or the leader changed.
 #[tokio::test]
 async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
     for (is_lost, is_reelected) in [(false, false), (true, false), (false, true)] {

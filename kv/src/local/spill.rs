@@ -49,12 +49,13 @@ fn random_below(seed: &mut u64, below: u64) -> u64 {
 }
 
 /// Runs a random transaction with savepoints, and compares it with a map. The seed also decides how it ends.
-async fn run(local: &LocalKv, mut seed: u64) {
+async fn run_random_txn(local: &LocalKv, mut seed: u64) {
     let txn = local.client.begin().await.unwrap();
     let stored = scan_rows(&txn, false).await;
     let mut model = stored.clone();
     let mut savepoints: Vec<(Savepoint, Rows)> = Vec::new();
 
+    // Each step writes, handles a savepoint or reads, in both the transaction and the map. Then it may spill.
     for step in 0..60 {
         let row_key = key(random_below(&mut seed, 10));
         match random_below(&mut seed, 12) {
@@ -94,6 +95,7 @@ async fn run(local: &LocalKv, mut seed: u64) {
         assert_eq!(committed_rows(&local.client).await, stored, "nobody else sees any of it");
     }
 
+    // End by a rollback, by dropping the transaction, or by a commit. Only the commit changes the stored rows.
     match random_below(&mut seed, 3) {
         0 => txn.rollback(),
         1 => drop(txn),
@@ -111,7 +113,7 @@ async fn run(local: &LocalKv, mut seed: u64) {
 async fn spill_matches_model() {
     let local = start_store();
     for seed in 0..150 {
-        run(&local, seed).await;
+        run_random_txn(&local, seed).await;
     }
 }
 
@@ -123,10 +125,12 @@ fn start_background_spiller() -> LocalKv {
 #[tokio::test]
 async fn background_spill_matches_model() {
     for seed in 0..150 {
-        run(&start_background_spiller(), seed).await;
+        run_random_txn(&start_background_spiller(), seed).await;
     }
 }
 
+/// Keys being spilled in the background still count as duplicates. In the second round the spill meets the first
+/// round's rows, and its error fails the commit.
 #[tokio::test]
 async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
     let local = start_background_spiller();
@@ -139,6 +143,7 @@ async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
     }
 }
 
+/// A statement's view, and a scan begun on it, keep their rows while the transaction overwrites and spills them.
 #[tokio::test]
 async fn a_statement_does_not_see_what_it_writes() {
     let local = start_store();
@@ -173,6 +178,7 @@ async fn a_statement_does_not_see_what_it_writes() {
     assert_eq!(committed_rows(&local.client).await, after);
 }
 
+/// Readers do not wait for spilled locks. They push the transaction's commit above their snapshot instead.
 #[tokio::test]
 async fn readers_bypass_and_push_commit() {
     let local = start_store();
@@ -192,6 +198,7 @@ async fn readers_bypass_and_push_commit() {
     assert_eq!(committed_rows(&local.client).await.len(), 10);
 }
 
+/// A spill (`make_room`) that inserts an existing key aborts its transaction, whose locks are then removed.
 #[tokio::test]
 async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     let local = start_store();
@@ -228,6 +235,7 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     assert_eq!(twice.commit(CommitOptions::default()).await, Err(Error::AlreadyExists { key: key(7) }));
 }
 
+/// A spilled write acts as a row lock: it refuses NOWAIT, takes part in deadlock detection, and wakes its waiters.
 #[tokio::test]
 async fn spill_lock_wakeup_and_deadlock() {
     let local = start_store();
@@ -270,6 +278,7 @@ async fn spill_lock_wakeup_and_deadlock() {
     assert_eq!(waiting.await.unwrap().unwrap()[0].value, Some(value(2)));
 }
 
+/// Beyond four row locks, exclusive or shared, they leave the store's list of single locks but still block others.
 #[tokio::test]
 async fn many_row_locks_are_spilled() {
     let local = start_store();
@@ -324,6 +333,8 @@ async fn start_with_ten_rows() -> LocalKv {
     local
 }
 
+/// Six KEY SHARE locks become one entry. It still blocks only conflicting modes, only on those rows, and takes part in
+/// deadlock detection.
 #[tokio::test]
 async fn many_shared_locks_keep_their_mode_and_their_rows() {
     let local = start_with_ten_rows().await;
@@ -351,6 +362,7 @@ async fn many_shared_locks_keep_their_mode_and_their_rows() {
     lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.unwrap();
 }
 
+/// Having spilled an update of a row does not let a transaction change its key while another holds KEY SHARE on it.
 #[tokio::test]
 async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
     let local = start_with_ten_rows().await;
@@ -387,6 +399,8 @@ impl Rpc for GatedRpc {
     }
 }
 
+/// Spills ten values of 2 MiB, overwrites them after a savepoint, and rolls back to it. These small requests make the
+/// store rewrite 20 MiB of locks, and the long values must survive.
 #[tokio::test]
 async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
     let local = LocalKv::start_with(&[], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });

@@ -30,6 +30,7 @@ async fn lock(txn: &Txn, number: u8) -> LockedRow {
     txn.lock_rows(&[key(number)], &LOCK).await.unwrap().remove(0)
 }
 
+/// Checks that scanning many ranges, with any page size and direction, returns the same rows as reading each key.
 async fn assert_spans_equal_gets(txn: &Txn) {
     let keys = Vec::from_iter((0..32).map(key));
     let spans = [(12, 25), (0, 32), (5, 5), (3, 10), (21, 22), (10, 21), (1, 7)];
@@ -61,6 +62,7 @@ async fn assert_spans_equal_gets(txn: &Txn) {
     }
 }
 
+/// Range scans agree with gets despite a later commit and own writes, both before and after those are spilled.
 #[tokio::test]
 async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
     let local = start_filled_store().await;
@@ -81,6 +83,7 @@ async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
     }
 }
 
+/// Locking a row reports whether this statement or a later one (a trigger's) has changed it, also after a spill.
 #[tokio::test]
 async fn a_statement_tells_its_changes_from_those_of_its_triggers() {
     let local = start_filled_store().await;
@@ -104,6 +107,8 @@ fn move_row(txn: &Txn, from: u8, to: u8) {
     txn.insert(key(to), "moved").unwrap();
 }
 
+/// Later transactions change the keys of rows, and reuse the old keys. An older one must follow each row to its final
+/// key, or find it deleted, and never mistake a new row for it.
 #[tokio::test]
 async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
     let local = start_filled_store().await;
@@ -135,6 +140,8 @@ async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
     }
 }
 
+/// After a spill, a moved row is untraceable, a deleted one stays deleted although its key is reused, and a move that
+/// was rolled back leaves no trace.
 #[tokio::test]
 async fn a_spill_keeps_that_a_row_has_left_its_key() {
     let local = start_filled_store().await;
@@ -153,6 +160,8 @@ async fn a_spill_keeps_that_a_row_has_left_its_key() {
     }
 }
 
+/// `delete_covered` does not conflict with a version committed after the snapshot. And locking keys after inserting
+/// them returns the existing row of a duplicate, unless the transaction has deleted it.
 #[tokio::test]
 async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates() {
     let local = start_filled_store().await;

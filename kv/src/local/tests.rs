@@ -37,6 +37,7 @@ async fn scan(txn: &Txn, options: ScanOptions) -> String {
     rows.join(" ")
 }
 
+/// Commits to one region and to three are invisible to an earlier snapshot, and wholly visible to later reads.
 #[tokio::test]
 async fn one_region_commits_in_one_round_and_several_are_atomic() {
     let local = local();
@@ -53,6 +54,7 @@ async fn one_region_commits_in_one_round_and_several_are_atomic() {
     assert_eq!(many, [Some(b("3")), None, Some(b("1")), Some(b("3"))]);
 }
 
+/// Scans over three regions merge in the transaction's own writes, with any page size, direction and limit.
 #[tokio::test]
 async fn scans_cross_regions_in_pages_and_see_own_writes() {
     let local = local();
@@ -81,6 +83,8 @@ async fn scans_cross_regions_in_pages_and_see_own_writes() {
     assert!(txn.may_have_written(&KeyRange::new("c", "d")) && !txn.may_have_written(&KeyRange::new("d", "e")));
 }
 
+/// `changed_since` lists the keys written or deleted between two snapshots, but not those only locked. `counting`
+/// counts just the requests made through it, and their regions.
 #[tokio::test]
 async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
     let local = local();
@@ -110,6 +114,7 @@ async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
     assert_eq!((trips.requests(), trips.regions()), (3, 2));
 }
 
+/// Under snapshot isolation, the second writer of a key fails, but writers of different keys both commit.
 #[tokio::test]
 async fn lost_update_is_refused_and_write_skew_is_allowed() {
     let local = local();
@@ -135,6 +140,7 @@ async fn lost_update_is_refused_and_write_skew_is_allowed() {
     two.commit(CommitOptions::default()).await.unwrap();
 }
 
+/// A duplicate insert fails its whole commit. A committed lock conflicts like a write, but keeps the value.
 #[tokio::test]
 async fn inserts_are_checked_and_locks_conflict() {
     let local = local();
@@ -155,6 +161,7 @@ async fn inserts_are_checked_and_locks_conflict() {
     assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(b("1")));
 }
 
+/// A commit, in one region or two, fails and writes nothing if its timestamp would reach `max_commit_ts` (the fence).
 #[tokio::test]
 async fn a_commit_stays_below_its_fence() {
     let local = local();
@@ -169,6 +176,7 @@ async fn a_commit_stays_below_its_fence() {
     }
 }
 
+/// The limit on the commit timestamp is too low at first and then rises, as after a lease renewal. The commit succeeds.
 #[tokio::test]
 async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     let local = local();
@@ -184,6 +192,7 @@ async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     assert_eq!(local.client.get_latest(b"k999").await.unwrap(), Some(b("1")));
 }
 
+/// Prewrites two keys and never commits. A reader waits out the locks' time to live, then rolls them back.
 #[tokio::test]
 async fn locks_of_a_dead_coordinator_are_resolved_after_their_ttl() {
     use proto::wire::{Mutation, PrewriteRequest, RequestHeader, kv_request::Body, kv_response};
@@ -210,6 +219,8 @@ async fn locks_of_a_dead_coordinator_are_resolved_after_their_ttl() {
     write(&local.client, &[("a", "newer"), ("e", "newer")]).await;
 }
 
+/// Prewrites 3000 keys, and rolls back only the primary by checking it at the end of time. A scan must get past the
+/// remaining locks.
 #[tokio::test]
 async fn a_scan_over_many_locks_of_one_dead_transaction_does_not_resolve_them_one_by_one() {
     use proto::wire::{CheckTxnRequest, Mutation, PrewriteRequest, RequestHeader, kv_request::Body};
@@ -239,6 +250,7 @@ async fn a_timestamp_from_the_future_is_refused() {
     assert!(matches!(txn.put(b("a"), b("1")), Err(Error::BadTimestamp(_))));
 }
 
+/// Deleting a range across three regions removes just its rows, and leaves the regions as they are.
 #[tokio::test]
 async fn a_dropped_range_is_gone_and_its_neighbours_are_not() {
     let local = local();
@@ -255,6 +267,7 @@ async fn a_dropped_range_is_gone_and_its_neighbours_are_not() {
     assert_eq!(regions.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 3, 4]);
 }
 
+/// A row lock counts as held only since the Raft term in which this leader granted it. A leader change ends older ones.
 #[tokio::test]
 async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     use proto::wire::{
@@ -312,6 +325,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     assert!(matches!(holder.commit(CommitOptions::default()).await, Err(Error::Conflict { .. })));
 }
 
+/// A transaction's outcome is recorded at its primary key. Its other locks must be committed before the range with that
+/// key is deleted.
 #[tokio::test]
 async fn what_was_committed_outlives_the_range_of_its_primary() {
     use proto::wire::{CommitRequest, Mutation, PrewriteRequest, RequestHeader, kv_request::Body};
@@ -345,6 +360,7 @@ async fn what_was_committed_outlives_the_range_of_its_primary() {
     assert_eq!(scan(&txn, ScanOptions::default()).await, "e=new z=new");
 }
 
+/// While 60 concurrent transfers run across three regions, every snapshot has the same total balance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_keep_the_sum() {
     const ACCOUNTS: u64 = 6;
@@ -388,6 +404,8 @@ async fn transfers_keep_the_sum() {
     }
 }
 
+/// Sends duplicate keys, impossible timestamps and reversed ranges to existing and missing regions. The store must not
+/// panic, and its row must stay readable.
 #[tokio::test]
 async fn malformed_requests_are_refused_and_do_no_harm() {
     use proto::wire::{
@@ -438,6 +456,7 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
     assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(b("1")));
 }
 
+/// Commits over 60 regions, more than the client addresses at once, succeed or conflict as a whole.
 #[tokio::test]
 async fn more_regions_than_requests_at_once() {
     let border = |n: usize| b(&format!("{n:02}"));
@@ -459,6 +478,8 @@ async fn more_regions_than_requests_at_once() {
     assert_eq!(scan(&txn, ScanOptions::default()).await.matches("=third").count(), 60);
 }
 
+/// Bulk loads become visible across regions and survive refused proposals. They reject duplicate keys and a timestamp
+/// from the future.
 #[tokio::test]
 async fn a_range_is_filled_without_transactions() {
     let local = local();

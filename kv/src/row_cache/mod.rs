@@ -116,7 +116,7 @@ pub struct RowCache {
     borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
     clock_hand: SegmentStart,
-    misses_while_full: AtomicU64,
+    miss_count_while_full: AtomicU64,
     watches: BTreeMap<u64, FillWatch>,
     last_watch_id: u64,
 }
@@ -226,6 +226,7 @@ impl RowCache {
     /// any. That is where a stretch of deleted rows begins: the cache skips them at once, whereas the engine steps over
     /// each.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
+        // Look a few segments ahead, in scan order, for the first deleted key whose entry was removed.
         let first_pruned_key = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
         };
@@ -300,7 +301,7 @@ impl RowCache {
     /// Counts a cache miss. Returns whether the missed keys should be loaded into the cache.
     pub fn admits_miss(&self) -> bool {
         let is_full = self.bytes >= self.capacity() / 16 * 15;
-        !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_PER_FILL_WHEN_FULL)
+        !is_full || self.miss_count_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_PER_FILL_WHEN_FULL)
     }
 
     /// Starts to record the writes to keys from `start` on, before those keys are loaded into the cache. The load's
@@ -358,6 +359,7 @@ impl RowCache {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
                     self.on_write(key, |segment| segment.put_version(key, ts, record));
                 }
+                // Garbage collection has deleted a version.
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
                     self.on_write(key, |segment| segment.survives_gc_of(key, ts));
@@ -422,6 +424,7 @@ impl RowCache {
         let previous = self.segments.range_mut::<[u8], _>(bounds_up_to(key)).next_back();
         let Some((start, segment)) = previous.filter(|(_, segment)| segment.is_before_end(key)) else { return };
 
+        // The change may resize the segment, so its memory is counted again.
         self.bytes -= segment.bytes();
         let is_valid = change(segment);
         segment.limit_rows(self.limits.rows);

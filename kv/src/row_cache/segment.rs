@@ -24,7 +24,7 @@ const MAX_LOCKS_VISITED: usize = 1024;
 /// The number of keys prefetched together: about as many cache misses as a CPU core can have outstanding.
 pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
-const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
+const SEGMENT_OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
 /// The cached metadata of one key's newest version. Keep it small: it is already larger than a typical index entry.
 #[derive(Clone, Copy, Default)]
@@ -120,6 +120,7 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
         *position = segment.rows.get(*position).map_or(0, |row| row.offset as usize);
     }
 
+    // Touch the first three CPU cache lines of each record, so that they are loaded.
     for (segment, offset) in positions {
         std::hint::black_box([0, 64, 128].map(|ahead| segment.records.get(offset + ahead).copied()));
     }
@@ -162,6 +163,7 @@ impl Segment {
         let mut records = 0;
         let mut bytes = 0;
 
+        // Walk backwards from the missed key, until half a segment is full or a value is too large to cache.
         let mut is_valid = cursor.seek_to_last()?;
         while is_valid {
             records += 1;
@@ -265,7 +267,7 @@ impl Segment {
 
     /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
     /// bytes in use.
-    fn repack(&mut self, spare: impl FnOnce(usize) -> usize) {
+    fn compact_records(&mut self, spare: impl FnOnce(usize) -> usize) {
         let used_bytes = self.rows.iter().map(Row::bytes).sum::<usize>();
         let old_records = std::mem::replace(&mut self.records, Vec::with_capacity(used_bytes + spare(used_bytes)));
         for row in &mut self.rows {
@@ -278,7 +280,7 @@ impl Segment {
         self.rows.truncate(self.find(end).unwrap_or_else(|position| position));
         self.range.end = Bytes::copy_from_slice(end);
         self.pruned_bounds.take_if(|bounds| *bounds.1 >= *end);
-        self.repack(|_| 0);
+        self.compact_records(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
@@ -298,17 +300,19 @@ impl Segment {
             return;
         }
 
+        // Remember the newest removed delete, and the bounds of the removed keys. Older snapshots may still see those
+        // rows.
         let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
         let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
         self.max_pruned_ts = tombstones().map(|row| row.commit_ts).fold(self.max_pruned_ts, Timestamp::max);
-        self.note_pruned(keys);
+        self.extend_pruned_bounds(keys);
 
         self.rows.retain(|row| !row.is_tombstone_before(before));
-        self.repack(|_| 0);
+        self.compact_records(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
-    fn note_pruned(&mut self, keys: Option<(Bytes, Bytes)>) {
+    fn extend_pruned_bounds(&mut self, keys: Option<(Bytes, Bytes)>) {
         let all_bounds = self.pruned_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
         let hull = all_bounds.reduce(|(low, high), (other_low, other_high)| (low.min(other_low), high.max(other_high)));
         self.pruned_bounds = hull.map(Box::new);
@@ -331,13 +335,13 @@ impl Segment {
     pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
         self.range.start = empty.range.start;
         self.max_pruned_ts = self.max_pruned_ts.max(empty.max_pruned_ts);
-        self.note_pruned(empty.pruned_bounds.map(|keys| *keys));
+        self.extend_pruned_bounds(empty.pruned_bounds.map(|keys| *keys));
         self.rebuild_abbreviated_keys();
     }
 
     /// Returns the segment's memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.records.capacity() + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
+        SEGMENT_OVERHEAD_BYTES + self.records.capacity() + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
 
     pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
@@ -360,7 +364,7 @@ impl Segment {
             .map_err(|position| first + position)
     }
 
-    fn note_use(&self) {
+    fn mark_recently_used(&self) {
         // Load before storing, to avoid writing to a cache line that other CPU cores share.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
@@ -380,10 +384,11 @@ impl Segment {
         reverse: bool,
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
+        // A snapshot from before a removed tombstone may see a row that the segment no longer has.
         if ts < self.max_pruned_ts {
             return ScanStop::Gap;
         }
-        self.note_use();
+        self.mark_recently_used();
 
         // The positions of the rows that lie in `rest`.
         let position_of = |key: &[u8]| self.find(key).unwrap_or_else(|position| position);
@@ -397,6 +402,8 @@ impl Segment {
         for step in first..end {
             let position = if reverse { end - 1 - (step - first) } else { step };
             let row = &self.rows[position];
+            // Stop at a row that only the engine can answer for, when the caller has enough, or after many old
+            // tombstones.
             let stop = if row.is_locked || row.commit_ts > ts {
                 ScanStop::Unknown(key_of(row))
             } else if let Some(value) = row.value(&self.records) {
@@ -433,14 +440,14 @@ impl Segment {
     }
 
     /// Returns the cached entry of `key`, or an empty entry if the segment has none.
-    fn row_or_none(&self, key: &[u8]) -> Row {
-        self.note_use();
+    fn row_or_empty(&self, key: &[u8]) -> Row {
+        self.mark_recently_used();
         self.find(key).map_or_else(|_| Row::default(), |position| self.rows[position])
     }
 
     /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
     pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
-        let row = self.row_or_none(key);
+        let row = self.row_or_empty(key);
         let may_be_pruned = row.kind.is_none() && self.max_pruned_ts != Timestamp::ZERO;
         if row.is_locked || may_be_pruned {
             return None;
@@ -453,7 +460,7 @@ impl Segment {
     /// Returns the value of `key` at `ts`: `Some(None)` if it has no row, `None` if the segment cannot tell. See
     /// [`super::RowCache::values_at`].
     pub(super) fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
-        let row = self.row_or_none(key);
+        let row = self.row_or_empty(key);
         let is_known = !row.is_locked && self.unchanged_since(&row) <= ts;
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
@@ -481,7 +488,7 @@ impl Segment {
     /// spare capacity.
     fn reserve(&mut self, bytes: usize) {
         if self.records.len() + bytes > self.records.capacity() {
-            self.repack(|used| bytes + (used + bytes) / 4);
+            self.compact_records(|used| bytes + (used + bytes) / 4);
         }
     }
 
@@ -495,6 +502,7 @@ impl Segment {
             return false;
         }
 
+        // Track for how long the key has held the same row. A delete or a move of the row restarts the count.
         let same_row_for_ms = u64::from(row.same_row_for_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
         let is_same_row = row.has_value && version.row_end().is_none();
         row.same_row_for_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };

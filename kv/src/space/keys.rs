@@ -64,6 +64,7 @@ fn escape(bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(&[0, TERMINATOR]);
 }
 
+/// Reverses `escape`. Returns `None` unless `bytes` is exactly one escaped string with its terminator.
 fn unescape(mut bytes: &[u8]) -> Option<Bytes> {
     let mut out = BytesMut::with_capacity(bytes.len());
     loop {
@@ -178,6 +179,7 @@ impl Token {
 
     /// Decodes a client's token. Returns `None` if it is malformed.
     pub fn decode(mut token: Bytes) -> Option<Token> {
+        // The fixed part has 14 bytes: version, keyspace, timestamp and direction.
         if token.len() < 14 || token.get_u8() != VERSION {
             return None;
         }

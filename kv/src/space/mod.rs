@@ -176,6 +176,7 @@ impl Namespaces {
         }
     }
 
+    /// Makes one attempt of [`Namespaces::create`], in one transaction.
     async fn try_create(&self, name: &str, mode: Mode) -> Result<Namespace> {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
@@ -185,6 +186,7 @@ impl Namespaces {
             return if existing_mode == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }
 
+        // The namespace gets a keyspace (key prefix) of its own, above the reserved ones.
         let id = self.client.pd().alloc_ids(1).await.map_err(Error::from)?;
         let keyspace = u32::try_from(id).ok().filter(|id| *id > NAMESPACES_KEYSPACE);
         let keyspace = keyspace.ok_or_else(|| Error::TooLarge("the ids of namespaces are used up".into()))?;
@@ -287,6 +289,7 @@ impl Namespaces {
         }
     }
 
+    /// Makes one attempt of [`Namespaces::compare_and_swap`]. A concurrent write of `key` fails the commit.
     async fn try_compare_and_swap(
         &self,
         key: &Bytes,
@@ -299,6 +302,7 @@ impl Namespaces {
             return Ok(Err(actual));
         }
 
+        // Reading and writing in one transaction makes the swap atomic. The planted bug, for tests, uses two.
         let txn = if self.client.has_planted_bug(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
         put_or_delete(&txn, key.clone(), value.map(|value| &value[..]))?;
         txn.commit(COMMIT_OPTIONS).await?;
@@ -333,6 +337,7 @@ impl Namespaces {
         };
         let mut scan = self.client.begin_at(read_ts).scan(options);
 
+        // Shrink `range` past each row, so that it is the part left to scan when the page is full.
         let mut page = SpacePage::default();
         let mut bytes = 0;
         while let Some(rows) = scan.next_page().await? {
@@ -362,8 +367,8 @@ impl Namespaces {
         namespace: &Namespace,
         query: &ScanQuery,
     ) -> Result<(proto::KeyRange, Timestamp)> {
-        for border in [&query.start, &query.end] {
-            if border.len() > KEY_BYTES_MAX {
+        for bound in [&query.start, &query.end] {
+            if bound.len() > KEY_BYTES_MAX {
                 return Err(SpaceError::Bad(format!("a border of a scan has up to {KEY_BYTES_MAX} bytes")));
             }
         }
@@ -403,6 +408,7 @@ impl Namespaces {
         }
     }
 
+    /// Makes one attempt of [`Namespaces::merge`]: stores each write that is newer than its key's stored one.
     async fn try_merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
