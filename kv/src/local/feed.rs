@@ -168,7 +168,8 @@ async fn a_bulk_load_is_an_old_value_but_no_change() {
     let mut rows = SortedRunBuilder::default();
     rows.push(b"a", b"0");
     rows.push(b"b", b"0");
-    local.client.load_in_background(rows, false).await.unwrap();
+    let rejects_duplicates = false;
+    local.client.load_in_background(rows, rejects_duplicates).await.unwrap();
     commit(&local, &[("a", "1")]).await;
     assert_eq!(changes_since(&local, start).await, "a:0>1");
 }

@@ -120,7 +120,9 @@ impl LocalKv {
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
         let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_requests: AtomicU64::new(0) });
         let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
-        service.serve_client(&client, false);
+        // The service needs the client to check commits against its serializable reads.
+        let is_restart = false;
+        service.serve_client(&client, is_restart);
         LocalKv { client, pd, clock, spawn, service, store, rpc }
     }
 

@@ -125,6 +125,7 @@ async fn handovers_range_deletions_and_loads_respect_a_lease() {
     assert!(call(&local, delete.clone()).await.region_error.is_some());
     let mut run = SortedRunBuilder::default();
     run.push(&key(TABLE), b"value");
-    local.client.load(local.pd.now(), run.sort().unwrap(), false).await.unwrap();
+    let rejects_duplicates = false;
+    local.client.load(local.pd.now(), run.sort().unwrap(), rejects_duplicates).await.unwrap();
     assert!(local.clock.now() >= end && call(&local, delete).await.region_error.is_none());
 }

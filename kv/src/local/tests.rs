@@ -493,21 +493,26 @@ async fn a_range_is_filled_without_transactions() {
         rows
     };
 
-    client.load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]).sort().unwrap(), true).await.unwrap();
+    let rejects_duplicates = true;
+    client
+        .load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]).sort().unwrap(), rejects_duplicates)
+        .await
+        .unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "b=1 e=3 n=5");
 
     // Refuse every second proposal, as if regions were splitting during the load.
     local.refuse_one_of(2);
-    client.load_in_background(rows(&[("z", "6"), ("c", "2"), ("f", "4")]), true).await.unwrap();
+    client.load_in_background(rows(&[("z", "6"), ("c", "2"), ("f", "4")]), rejects_duplicates).await.unwrap();
     local.refuse_one_of(0);
 
     let all = "b=1 c=2 e=3 f=4 n=5 z=6";
     for twice in [&[("b", "1"), ("g", "8")][..], &[("h", "1"), ("g", "1"), ("h", "2")]] {
-        let error = client.load_in_background(rows(twice), true).await.unwrap_err();
+        let error = client.load_in_background(rows(twice), rejects_duplicates).await.unwrap_err();
         assert!(matches!(error, Error::AlreadyExists { .. }), "{error}");
     }
     assert_eq!(scan(&client.begin().await.unwrap(), ScanOptions::default()).await, all);
 
-    let early = client.load(Timestamp::MAX, rows(&[("a", "1")]).sort().unwrap(), false).await.unwrap_err();
+    let rejects_duplicates = false;
+    let early = client.load(Timestamp::MAX, rows(&[("a", "1")]).sort().unwrap(), rejects_duplicates).await.unwrap_err();
     assert!(matches!(early, Error::BadTimestamp(_)), "{early}");
 }
