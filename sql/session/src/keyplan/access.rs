@@ -147,6 +147,7 @@ pub fn select(
         return primary;
     }
 
+    // A secondary index wins if it finds single rows, or fixes more columns by equality than the primary key does.
     let is_narrower = |access: &Access| match access {
         Access::Points(_) => true,
         Access::Range { prefix, .. } => key_equalities.is_none_or(|count| prefix.len() > count),
@@ -358,10 +359,12 @@ fn column_comparison(
         _ => return Ok(None),
     };
 
+    // Keys of an opaque type, which is stored in PostgreSQL's binary form, are left to the executor.
     if table.columns[column].column_type.is_opaque() {
         return Err(CompileError::Unknown);
     }
 
+    // The constant must have the column's type to be encoded as a key. Other comparisons stay row filters.
     let from = operator.takes[constant_side].pg_type;
     let to = table.columns[column].column_type.pg_type;
     let cast = match (from, to) {
@@ -382,6 +385,7 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
     let width = bounds.len();
     let prefix_len = bounds.iter().take_while(|column| column.equal.is_some()).count();
     if prefix_len == width {
+        // Point lookups cannot apply a range bound as well, and the bound is not in the row filter.
         if bounds.iter().any(|column| column.low.is_some() || column.high.is_some()) {
             return Err(CompileError::Unknown);
         }
@@ -407,6 +411,7 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
         return Ok(Access::Points(points.into()));
     }
 
+    // Otherwise scan a range: each leading column must have exactly one value, and the next one may have bounds.
     let mut bounds = bounds.into_iter();
     let mut prefix = Vec::with_capacity(prefix_len);
     for column in bounds.by_ref().take(prefix_len) {

@@ -28,7 +28,7 @@ pub(super) const FETCH_BATCH_ROWS: usize = 256;
 /// Extra rows fetched beyond a LIMIT, since the filter may reject some.
 const EXTRA_ROWS_PAST_LIMIT: usize = 8;
 /// The factor by which each page of index entries is larger than the one before. The stores limit a page's bytes.
-const PAGE_GROWTH: usize = 8;
+const PAGE_SIZE_GROWTH_FACTOR: usize = 8;
 
 /// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
 /// value is NULL or out of the column's range.
@@ -41,6 +41,7 @@ fn equality_values(key_values: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<V
     Ok(Some(values))
 }
 
+/// Encodes the index key of each point lookup, omitting those that no row can match.
 fn index_point_keys(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     for point in points {
@@ -126,6 +127,8 @@ impl IndexRead {
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
         let mut txn = state.reader.txn(read.target.table.storage_id).as_statement();
         if !read.is_index_only && !state.reader.is_unpublished(read.target.table.storage_id) {
+            // Announce that both the index and its table will be read, which lets the reads share a round trip.
+            // entries.
             txn.expect_reads(&Arc::from([index.form().range(), read.target.table.rows()]));
         }
 
@@ -156,9 +159,10 @@ impl IndexRead {
     /// Fetches the next batch of rows through the index; `None` at the end.
     pub async fn next(&mut self) -> SqlResult<Option<Rows>> {
         if matches!(&*self.plan, KeyPlan::Read(read) if read.is_index_only) {
-            return self.next_from_entries().await;
+            return self.next_index_only_batch().await;
         }
-        if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_keys().await?) {
+        // Stop at the LIMIT. Otherwise read more index entries once the rows of the earlier ones are all fetched.
+        if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_row_keys().await?) {
             return Ok(None);
         }
 
@@ -191,7 +195,7 @@ impl IndexRead {
     }
 
     /// Computes the next batch of rows of an index-only scan; `None` at the end.
-    async fn next_from_entries(&mut self) -> SqlResult<Option<Rows>> {
+    async fn next_index_only_batch(&mut self) -> SqlResult<Option<Rows>> {
         let Some(entries) = self.next_page().await? else { return Ok(None) };
 
         let (read, index) = read_plan_and_index(&self.plan)?;
@@ -218,13 +222,14 @@ impl IndexRead {
         let EntrySource::Range(range, options) = &self.entries else { return Ok(None) };
         let page = self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
 
-        let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_GROWTH), ..*options };
+        // Pages grow, so that a short read fetches few entries and a long one needs few requests.
+        let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_SIZE_GROWTH_FACTOR), ..*options };
         self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
         Ok(Some(page.rows))
     }
 
     /// Reads more index entries into `row_keys`. Returns `false` if there are no more.
-    async fn read_more_keys(&mut self) -> SqlResult<bool> {
+    async fn read_more_row_keys(&mut self) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
         let (_, index) = read_plan_and_index(&plan)?;
         while self.row_keys.is_empty() {

@@ -83,6 +83,7 @@ impl Printer {
         self.list(&name.0, ".", |printer, part| printer.name(part.as_ident()?))
     }
 
+    /// Prints a whole statement in canonical form; `None` if key plans do not support it.
     fn statement(&mut self, statement: &Statement) -> Option<()> {
         let (selection, returning) = match statement {
             Statement::Query(query) => return self.query(query),
@@ -232,6 +233,7 @@ impl Printer {
         }
     }
 
+    /// Prints an operator, a cast or a CASE, without enclosing parentheses; `None` if key plans do not support it.
     fn operation(&mut self, expr: &Expr) -> Option<()> {
         match expr {
             // PostgreSQL also makes one constant of `-(1)` and `- -1`, whose type follows from its value.
@@ -304,6 +306,7 @@ impl Printer {
         Some(())
     }
 
+    /// Prints a type's name; `None` if key plans and PostgreSQL would take it for different types.
     fn type_name(&mut self, data_type: &DataType) -> Option<()> {
         let name = data_type.to_string();
         if !self.checked_types.contains(data_type) {

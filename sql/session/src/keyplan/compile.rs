@@ -110,6 +110,7 @@ pub(super) fn single_table_select<'q>(
     Ok((&**select, table, alias))
 }
 
+/// Compiles a SELECT of few rows of one table. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (select, table, alias) = single_table_select(query, catalog)?;
     if select.distinct.is_some() {
@@ -123,6 +124,8 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     let limit = compile_limit(&mut compiler, query)?;
     let order = scan_order(&mut compiler, query, select, &table, &selection)?;
 
+    // A read is narrow if its keys or its LIMIT bound it. Several point lookups come in no order, so they can serve
+    // neither ORDER BY nor LIMIT.
     let is_narrow = match &selection.access {
         Access::Points(points) if lock.is_some() => {
             can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
@@ -143,6 +146,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
         return Err(CompileError::Unknown);
     }
 
+    // Find the columns that the query reads. If an index has them all, the table's rows need not be fetched.
     let mut needed_columns = vec![false; table.columns.len()];
     projection.mark_columns(&mut needed_columns);
     if let Some(filter) = &selection.filter {
@@ -196,6 +200,7 @@ fn locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     if clause.of.iter().all(|of| folded(of) == name) { Ok(Some(clause)) } else { Err(CompileError::Unknown) }
 }
 
+/// Returns whether a SELECT has no grouping, no windows and no clause of another SQL dialect.
 fn is_plain_select(select: &Select) -> bool {
     let has_no_groups = matches!(
     &select.group_by,
@@ -217,6 +222,7 @@ fn is_plain_select(select: &Select) -> bool {
         && !select.projection.is_empty()
 }
 
+/// Compiles the LIMIT, if any. Fails with `CompileError::Unknown` for an OFFSET, or a limit that depends on a row.
 fn compile_limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Scalar>> {
     let Some(clause) = &query.limit_clause else { return Ok(None) };
     let LimitClause::LimitOffset { limit: Some(limit), offset: None, limit_by } = clause else {
@@ -252,6 +258,7 @@ fn scan_order(
         return Err(CompileError::Unknown);
     }
 
+    // Count the leading key columns that equalities fix. The scan is ordered by the remaining ones.
     let key = ordering_columns(table, selection);
     let prefix_len = match &selection.access {
         Access::Points(points) if points.len() == 1 => key.len(),
@@ -381,6 +388,7 @@ pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     }
 }
 
+/// Compiles INSERT … VALUES. Fails with `CompileError::Unknown` if the executor must run it, as for ON CONFLICT.
 fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     if insert.on.is_some() {
         return Err(CompileError::Unknown);
@@ -391,10 +399,15 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
     }
 
     let columns = insert_columns(&table, &insert.columns)?;
+    // This compiler records the `nextval` calls ("draws"), so that their values can be fetched before the rows are
+    // built.
     let mut compiler = Compiler::drawing(catalog, params);
     let rows = match &insert.source {
-        // DEFAULT VALUES.
-        None => vec![insert_row(&mut compiler, &table, &[], &[], true)?],
+        // DEFAULT VALUES inserts one row without any listed column.
+        None => {
+            let is_only_row = true;
+            vec![insert_row(&mut compiler, &table, &[], &[], is_only_row)?]
+        }
         Some(query) => {
             identity::check_source(query, &table, &columns)?;
 
@@ -514,6 +527,7 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
     Ok(targets)
 }
 
+/// Compiles an UPDATE by key. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
         return Err(CompileError::Unknown);
@@ -541,6 +555,7 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
     compile_modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
 }
 
+/// Compiles a DELETE by key. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_delete(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let [from] = from.as_slice() else { return Err(CompileError::Unknown) };
@@ -553,6 +568,7 @@ fn compile_delete(delete: &Delete, catalog: &CatalogSnapshot, params: StatementI
     compile_modify(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
 }
 
+/// Compiles the WHERE clause and the RETURNING `items` of an UPDATE, or of a DELETE if `assignments` is `None`.
 fn compile_modify(
     mut compiler: Compiler<'_>,
     table: &Table,

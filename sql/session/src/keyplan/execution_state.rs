@@ -55,6 +55,8 @@ impl ExecutionState<'_> {
 
     /// Returns the options for writing a table's rows.
     pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
+        // Choose when conflicts with other transactions are found. A speculative transaction has read rows without
+        // locks, so only its commit can verify them.
         let conflict_check = match self.locking(storage_id) {
             Some(_) if self.may_speculate && self.reader.main().is_speculative() => ConflictCheck::AtCommit,
             Some(locking) => ConflictCheck::Locked(locking),

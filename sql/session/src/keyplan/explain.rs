@@ -21,7 +21,7 @@ use table::{
 use super::{KeyPlan, run};
 
 /// Maximum number of points, ranges or regions listed for one scan. The rest are only counted.
-const SHOWN_LINES: usize = 8;
+const MAX_LISTED_LINES: usize = 8;
 
 /// Returns the single EXPLAIN node of a statement that runs as direct key accesses.
 pub async fn node(
@@ -57,6 +57,7 @@ pub async fn node(
     Ok(node)
 }
 
+/// Returns the EXPLAIN lines that list the keys or ranges in `spans`, and then the regions that hold them.
 async fn span_lines(
     client: &kv::Client,
     catalog: &CatalogSnapshot,
@@ -111,8 +112,8 @@ pub async fn region_lines(
 }
 
 fn truncate_lines(mut lines: Vec<String>) -> Vec<String> {
-    let omitted = lines.len().saturating_sub(SHOWN_LINES);
-    lines.truncate(SHOWN_LINES);
+    let omitted = lines.len().saturating_sub(MAX_LISTED_LINES);
+    lines.truncate(MAX_LISTED_LINES);
     if omitted > 0 {
         lines.push(format!("and {omitted} more"));
     }

@@ -28,6 +28,9 @@ impl<'a> HintedLookup<'a> {
     /// Returns `None` unless the statement may read at any instant of its run, and searches for one key.
     pub(super) fn new(target: &'a Target, selection: &'a Selection, state: &'a ExecutionState<'a>) -> Option<Self> {
         let txn = state.reader.main();
+        // A hint is a row from this node's own, possibly stale, replicas. It is of no use for a table that is not
+        // committed yet, or to a transaction that has moved writes out of its buffer or already runs on unverified
+        // reads.
         let applies = state.may_read_newest
             && matches!(&selection.access, Access::Points(points) if points.len() == 1)
             && !state.reader.is_unpublished(target.table.storage_id)
@@ -42,6 +45,7 @@ impl<'a> HintedLookup<'a> {
         let env = self.state.env(&[]);
         let Access::Points(points) = &self.selection.access else { return None };
         let client = self.txn.client();
+        // A hint pays only if the timestamp or the key would have to come from another node.
         let saves_requests = |key: &Bytes| client.pd().is_remote() || client.is_remote(key);
 
         let key = match self.selection.index.map(|place| &self.target.indexes[place]) {

@@ -106,7 +106,8 @@ impl KeyPlan {
         selection.index.is_some() && matches!(&selection.access, Access::Points(points) if points.len() == 1)
     }
 
-    /// Returns the plan's hash if it should speculate on this run, because one request cannot do all its work.
+    /// Returns the plan's hash if it should speculate on this run, because one request cannot do all its work. To
+    /// speculate is to run on this node's own replicas, and to verify those reads afterwards.
     /// `single` means that the statement is its whole transaction.
     pub fn admit_speculation(
         &self,
@@ -118,7 +119,8 @@ impl KeyPlan {
         let table = &self.target().table;
         let reads_many =
             |selection: &Selection| !matches!(&selection.access, Access::Points(points) if points.len() <= 1);
-        // `shape` tells apart the kinds of statements on one table in the plan's hash.
+        // `needs_rounds` is whether the statement needs several round trips in turn. `shape` is an arbitrary number that
+        // tells apart the kinds of statements on one table in the plan's hash.
         let (needs_rounds, shape) = match self {
             KeyPlan::Read(plan) => (reads_many(&plan.selection), usize::from(plan.limit.is_some())),
             KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),

@@ -31,7 +31,7 @@ impl Projection {
                 SelectItem::UnnamedExpr(expr) => projection.push(compiler, table, expr, default_column_name(expr)?)?,
                 SelectItem::ExprWithAlias { expr, alias } => projection.push(compiler, table, expr, folded(alias))?,
                 SelectItem::Wildcard(options) if options.opt_exclude.is_none() && options.opt_rename.is_none() => {
-                    projection.push_all(table);
+                    projection.push_all_columns(table);
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _)
                     if name.0.len() == 1 =>
@@ -42,7 +42,7 @@ impl Projection {
                     let first = table.columns.iter().find(|column| !column.hidden).ok_or(CompileError::Unknown)?;
                     let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());
                     compiler.expr(&Expr::CompoundIdentifier(vec![qualifier, column]))?;
-                    projection.push_all(table);
+                    projection.push_all_columns(table);
                 }
                 _ => return Err(CompileError::Unknown),
             }
@@ -50,6 +50,7 @@ impl Projection {
         Ok(projection)
     }
 
+    /// Compiles `expr`, and appends it as the result column `name`.
     fn push(
         &mut self,
         compiler: &mut Compiler<'_>,
@@ -67,7 +68,7 @@ impl Projection {
         Ok(())
     }
 
-    fn push_all(&mut self, table: &TableDescriptor) {
+    fn push_all_columns(&mut self, table: &TableDescriptor) {
         for (at, column) in table.visible() {
             self.fields.push(column_field(table, at, column.name.clone()));
             self.scalars.push(Scalar::Column(at));

@@ -178,7 +178,8 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     state.reader.count(Counter::Scans, plan.scanned(), 1);
     let txn = state.reader.txn(read.target.table.storage_id);
 
-    // A read that would first need a snapshot may find its row in one round trip by a hint.
+    // A hint is the matching row on this node's own, possibly stale, replica. One request to the leader then confirms
+    // it, which saves fetching a snapshot timestamp first.
     let needs_snapshot = read.selection.index.is_some() || (read.lock.is_some() && read.selection.filter.is_some());
     if needs_snapshot
         && limit != Some(0)
@@ -217,6 +218,7 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
             let range = key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&read.target.table), &env)?;
             let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
 
+            // To a scan, a limit of 0 means no limit.
             let options =
                 ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
             Ok(Read::Range(Box::new(RangeScan {
@@ -317,9 +319,11 @@ pub async fn write(plan: &KeyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows
     }
 }
 
+/// Evaluates and inserts the VALUES rows, checks their constraints, and returns the RETURNING values.
 async fn run_insert(plan: &InsertPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
+    // Fetch the results of all `nextval` calls at once. Each row's expressions read theirs as input columns.
     let drawn = state.sequences.next_for_rows(&plan.draws).await?;
     for (at, scalars) in plan.rows.iter().enumerate() {
         let env = state.env(drawn.get(at).map_or(&[], Vec::as_slice));
@@ -331,6 +335,7 @@ async fn run_insert(plan: &InsertPlan, state: &ExecutionState<'_>) -> SqlResult<
     }
 
     let txn = state.reader.txn(plan.target.table.storage_id);
+    // Work out the locks that the rows' foreign keys need, so that the insert can save separate requests for them.
     let locks = state.insert_locks(&plan.target, &rows).await;
     plan.target.insert(txn, &rows, &locks, state.options(plan.target.table.storage_id)).await?;
     state.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
@@ -350,10 +355,11 @@ fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], state: &E
     Ok(out)
 }
 
+/// Runs an UPDATE or DELETE: finds and changes its rows, checks their constraints, and returns the RETURNING values.
 async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = state.reader.txn(target.table.storage_id);
-    let changes = compute_row_changes(plan, state, rows_to_change(plan, state, txn).await?)?;
+    let changes = old_and_new_rows(plan, state, rows_to_change(plan, state, txn).await?)?;
 
     if plan.assignments.is_some() {
         let order = target.update(txn, &changes, state.options(target.table.storage_id)).await?;
@@ -374,7 +380,7 @@ async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn compute_row_changes(
+fn old_and_new_rows(
     plan: &ModifyPlan,
     state: &ExecutionState<'_>,
     rows: Vec<(Bytes, Vec<Datum>)>,
@@ -383,6 +389,7 @@ fn compute_row_changes(
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
 
+        // Keep the old values that the write needs later, before the assignments overwrite them.
         let old = plan.target.kept(txn, &row);
 
         // All expressions see the old row, so none is assigned before all are evaluated.
@@ -409,7 +416,7 @@ fn lock_mode(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Ve
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    Ok(plan.target.update_lock(&compute_row_changes(plan, state, rows)?))
+    Ok(plan.target.update_lock(&old_and_new_rows(plan, state, rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
@@ -423,7 +430,8 @@ async fn rows_to_change(
         return Err(SqlError::internal("a range was compiled into a write"));
     };
 
-    // A statement that would first read its row at a snapshot may lock it in one round trip by a hint.
+    // A statement that would first read its row at a snapshot may lock it in one round trip instead. For that it
+    // guesses the row from a hint: this node's own, possibly stale, replica.
     if (plan.selection.filter.is_some() || assigns_key(plan))
         && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, state)
         && let Some(row) =
@@ -457,7 +465,7 @@ async fn rows_to_change(
 
     let lock = |keys: Vec<Bytes>| async move {
         let rows = if may_violate_constraint(plan, state.params) {
-            Box::pin(check_and_lock(plan, state, locking, &keys, mode)).await?
+            Box::pin(lock_checking_constraints_before_wait(plan, state, locking, &keys, mode)).await?
         } else {
             locking.lock(txn, &keys, mode, false).await?
         };
@@ -491,7 +499,7 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
 
 /// Locks the rows of an UPDATE. Before waiting for another transaction's lock, checks the new values (computed from the
 /// snapshot) against the constraints, so that a violation is reported at once.
-async fn check_and_lock(
+async fn lock_checking_constraints_before_wait(
     plan: &ModifyPlan,
     state: &ExecutionState<'_>,
     locking: &RowLocking,
@@ -505,8 +513,8 @@ async fn check_and_lock(
     };
 
     let visible_rows = snapshot_rows(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
-    for change in compute_row_changes(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key)
-    {
+    // Check only the rows up to the blocked one, which a row-by-row UPDATE would have reached before its wait.
+    for change in old_and_new_rows(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key) {
         plan.target.check_row(&change.row, state.settings)?;
     }
     locking.lock(txn, keys, mode, false).await

@@ -102,7 +102,7 @@ struct CacheEntry {
     constants: Vec<Option<String>>,
     /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
     /// attempt is not repeated at the same version.
-    no_key_plan_at: Option<u64>,
+    key_plan_failed_at_version: Option<u64>,
     /// How many times planning with parameters in place of the varying literals has failed.
     failures: u8,
 }
@@ -121,6 +121,7 @@ impl CacheEntry {
         literals: &[Literal],
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
+        // The plan has some literals built in as constants. It serves `sql` only if those are the same there.
         let pairs = || literals.iter().zip(&self.constants);
         let has_other_constant = pairs().any(|(literal, constant)| {
             constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
@@ -169,6 +170,7 @@ impl StatementCache {
     }
 
     fn put(&self, key: CacheKey, entry: CacheEntry) {
+        // Other sessions will run these queries, so they must not keep plans that depend on one session's state.
         for query in entry.plan.iter().flat_map(|plan| plan.queries()) {
             query.share();
         }
@@ -275,6 +277,7 @@ impl StatementPlanner {
             return self.cache.put(key, CacheEntry { constants, ..CacheEntry::default() });
         };
 
+        // Try for a plan that serves the whole shape, and also offer this plan under the statement's exact text.
         let is_same_text = texts.map(Some).eq(cached.constants.iter().map(Option::as_deref));
         self.try_cache_parameterized(sql, (key, &literals), &cached, plan, analysis, scope);
         if !is_same_text {
@@ -298,12 +301,13 @@ impl StatementPlanner {
     ) {
         let valid_plan = cached.valid_plan(scope.catalog);
         let version = Some(scope.catalog.version);
+        // A key plan (direct key accesses) already serves every statement of its shape.
         if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;
         }
 
         let entry = match &plan.kind {
-            PlanKind::Key(_) if cached.no_key_plan_at == version => return,
+            PlanKind::Key(_) if cached.key_plan_failed_at_version == version => return,
             PlanKind::Key(_) => {
                 // In a key plan all literals become parameters.
                 let text = template_text(sql, literals);
@@ -311,7 +315,7 @@ impl StatementPlanner {
                 CacheEntry {
                     plan,
                     constants: vec![None; literals.len()],
-                    no_key_plan_at: version,
+                    key_plan_failed_at_version: version,
                     ..CacheEntry::default()
                 }
             }
@@ -353,6 +357,7 @@ impl StatementPlanner {
             return None;
         }
 
+        // After a failure, keep the old plan and constants, and count the attempt.
         let entry = match Self::parameterize(sql, &varying, plan, analysis, scope) {
             Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
             None => CacheEntry {

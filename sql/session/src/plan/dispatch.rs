@@ -74,6 +74,8 @@ impl StatementPlanner {
             Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
             Command::Define(tag) => Ok(StatementPlan::from_kind(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
+                // Positions in the inner query's errors must refer to the whole statement. The query is planned here
+                // only for the types of its parameters.
                 let shift_position = |error: SqlError| error.shifted(create.query_at as u32);
                 let command = parse_one(&create.query).map_err(shift_position)?;
                 let query = self.plan(&create.query, &command, catalog, options).map_err(shift_position)?;
@@ -112,6 +114,8 @@ impl StatementPlanner {
             Command::Rows(Some(parsed)) => self.analyze_parsed(sql, parsed, catalog, options),
             Command::Rows(None) => self.analyze(sql, catalog, options),
             Command::Sql(statement, parsed) => {
+                // A simple statement may run as direct key accesses. Otherwise it goes to the analyser and the
+                // executor.
                 let settings = values::input_settings(options.session_snapshot);
                 let inputs = StatementInputs::new(options.declared, Some(settings));
                 match self.key_plan(statement, parsed, catalog, inputs) {
@@ -196,6 +200,7 @@ fn has_key_plan_privileges(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     };
 
     if let KeyPlan::Insert(insert) = plan {
+        // The INSERT also needs the right to call `nextval` on each sequence that it uses.
         let may_draw = |sequence: &_| catalog.check_sequence(sequence, SequenceUse::Next(&[table.id])).is_ok();
         if !insert.draws.iter().flatten().all(|sequence| may_draw(sequence)) {
             return false;
@@ -203,6 +208,7 @@ fn has_key_plan_privileges(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     }
 
     let relation = pg::oids::oid_of(table.id);
+    // In a set of column numbers, 0 stands for the whole row.
     let whole_row = BTreeSet::from([0]);
     let relation_use = RelationUse {
         relation,
@@ -224,6 +230,7 @@ fn has_key_plan_privileges(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
 fn check_no_matview_write(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let tables = plan.tables.iter().filter_map(|(id, mode)| Some((catalog.by_id(*id)?, *mode)));
     for (table, mode) in tables {
+        // A write takes ROW EXCLUSIVE or more on its table, and SELECT … FOR UPDATE takes ROW SHARE.
         match table.family.materialized {
             Some(_) if mode >= Mode::RowExclusive => table.check_changeable()?,
             Some(_) if mode == Mode::RowShare => {

@@ -121,6 +121,8 @@ impl ConstraintChecks {
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
         let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
 
+        // Foreign keys matter on both sides: for this table's referencing columns, and for its unique keys if it has or
+        // is the target of a foreign key.
         let changes_foreign_key =
             table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
         let unique_indexes = table.indexes.iter().filter(|index| index.unique);
@@ -184,6 +186,7 @@ impl StatementPlan {
         }
     }
 
+    /// Wraps a key plan (direct key accesses) with the table locks and constraint checks that it needs.
     fn from_key_plan(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
         let constraint_checks = ConstraintChecks::for_key_plan(&plan);
         let table = plan.target().table.id;
@@ -212,6 +215,7 @@ impl StatementPlan {
 
     /// Creates the plan of a statement that the executor runs.
     pub fn query(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<Self> {
+        // `is_sessions` holds for the built-in functions that the session implements, such as `pg_notify`.
         let has_effects =
             |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::overrides::is_sessions);
         Ok(StatementPlan {

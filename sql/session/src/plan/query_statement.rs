@@ -73,6 +73,7 @@ impl QueryStatement {
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
+        // To the analyser, the oid 0 means a parameter whose type it must infer.
         let declared =
             Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
         let names: Arc<dyn pg::Catalog> = Arc::<CatalogSnapshot>::clone(catalog);
@@ -93,6 +94,7 @@ impl QueryStatement {
         let no_copy = copy_error.map(SqlError::from);
         let tag = parsed.is_call().then_some("CALL");
         let mut analyzed = QueryStatement { main, tag, write_kind, no_copy, notices, lookups, ..Self::default() };
+        // Rewrite rules may have turned the statement into several queries.
         for statement in statements {
             let query = CachedQuery::new(statement, sql.into(), catalog)?;
             analyzed.locks.extend(&query.locks);
@@ -134,6 +136,7 @@ impl QueryStatement {
             return true;
         }
 
+        // The full check is costly, so `valid_for` remembers the catalog for which it has passed.
         self.valid_for.check(catalog, || {
             !self.queries.is_empty()
                 && self.queries.iter().all(|query| query.is_valid(catalog))
@@ -178,6 +181,7 @@ fn fields_of(query: &CachedQuery) -> SqlResult<Arc<[Field]>> {
     query.statement().columns().into_iter().map(|column| field(column, query.catalog())).collect()
 }
 
+/// Describes a result column of the analyser for the client, with the table column that it comes from, if any.
 fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     // Report the row type of a view, or of a table if no column has that type, to the client as `record`. Likewise a
     // composite type that contains a view's row type.

@@ -100,6 +100,7 @@ impl CumulativeStatistics {
     pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
         let (Some((started, nested_time)), Some(oid)) = (self.running_calls.pop(), function) else { return };
         let time = gateway.config().clock.now().since(started);
+        // The caller's own time excludes the time of this call.
         if let Some((_, callers_nested_time)) = self.running_calls.last_mut() {
             *callers_nested_time += time;
         }
@@ -205,6 +206,7 @@ impl StatisticsFunctions<'_> {
         statistics
     }
 
+    /// Returns the statistics of all nodes. They are fetched once, and then reused as `stats_fetch_consistency` says.
     async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
         if let Some(snapshot) = &self.consistent_statistics().snapshot {
             return Ok(Arc::clone(snapshot));
@@ -262,6 +264,7 @@ impl StatisticsFunctions<'_> {
             return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
         }
 
+        // With `stats_fetch_consistency = cache`, a value stays the same once the transaction has read it.
         let key = (oid, statistic.to_owned());
         if let Some(cached) = self.consistent_statistics().values.get(&key) {
             return Ok(cached.clone());
@@ -276,8 +279,10 @@ impl StatisticsFunctions<'_> {
         Ok(value)
     }
 
+    /// Returns the value of `pg_stat_get_<statistic>(oid)` in `snapshot`; NULL for a statistic that is not tracked.
     fn read_statistic(&self, snapshot: &StatisticsSnapshot, statistic: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(statistic) {
+            // A counter that only this session has begun to count is 0 rather than missing.
             let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
             let count = snapshot.totals.get(counter, oid).or_else(is_counting);
             return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));

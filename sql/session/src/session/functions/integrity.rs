@@ -63,6 +63,7 @@ impl Session {
         Ok(Datum::Other(pg::io::send(pg::oid::TEXT_ARRAY, &privileges::array(texts))?.into()))
     }
 
+    /// Locks the table with this oid, and returns the inconsistencies among its rows, indexes and constraints.
     async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
         if self.transaction.is_as_of() {
             return Err(SqlError::unsupported(format!("{CHECK_TABLE_FUNCTION} AS OF SYSTEM TIME")));
@@ -89,6 +90,7 @@ impl Session {
                 let evaluator = SessionEvaluator::for_indexes(self, table);
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
+                // A schema change or an expired catalog lease during the check could have produced false faults.
                 self.transaction.check_schema_current(&self.catalog)?;
                 return Ok(faults);
             }

@@ -253,6 +253,7 @@ async fn create_large_object(
 ) -> SqlResult<Datum> {
     access.admit_write(command, false)?;
 
+    // Start the search for an unused oid at a cluster-wide unique number, so that concurrent sessions rarely collide.
     let gateway = access.gateway;
     let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
     let mut oid = requested_oid;
@@ -286,6 +287,7 @@ async fn create_large_object(
     .with_constraint(OID_INDEX_NAME))
 }
 
+/// Implements `lo_unlink`: deletes an object, and closes the transaction's descriptors of it.
 async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<()> {
     let objects = if access.settings.is_on("lo_compat_privileges") {
         lock_large_object(access, oid).await?
@@ -302,6 +304,7 @@ async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> Sq
     Ok(())
 }
 
+/// Implements `lo_open`, and returns the number of the new descriptor.
 async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: i64) -> SqlResult<Datum> {
     let writes = flags & INV_WRITE != 0;
     if writes {
@@ -315,6 +318,7 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     permitted_metadata(access, &objects, oid, privileges).await?;
 
     let open = access.open(false)?;
+    // As in PostgreSQL, a read-only descriptor keeps seeing the object as it is now.
     let snapshot = (!writes).then_some(objects);
     let savepoints = open.savepoints.len();
     open.large_objects.add(LargeObjectDescriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
@@ -337,6 +341,7 @@ async fn read_or_seek(
         let data = read_large_object(&access.guard(), &objects, open.oid, &metadata, open.position, max_bytes).await?;
         (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
     } else {
+        // `whence` is SEEK_SET (0), SEEK_CUR (1) or SEEK_END (2).
         let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
         let origin = origin.ok_or_else(|| invalid_argument(format!("invalid whence setting: {whence}")))?;
         let target = check_position(origin.cast_signed().wrapping_add(amount), "seek")?;
@@ -439,7 +444,8 @@ pub(crate) async fn disown_large_objects(
                 let mut acl = metadata.effective_acl();
                 for item in acl.items.clone() {
                     if item.grantee == role || item.grantor == role {
-                        acl.revoke(item, true, &grantors)?;
+                        let cascade = true;
+                        acl.revoke(item, cascade, &grantors)?;
                     }
                 }
                 metadata.acl = Some(acl);

@@ -63,6 +63,7 @@ fn is_argument_true(arguments: &[Datum], at: usize) -> bool {
 impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
     pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        // A statement must not be retried after a call whose effect no rollback undoes.
         let is_transactional_message = name == "pg_logical_emit_message" && is_argument_true(arguments, 0);
         if !executor::plan_cache::is_repeatable_function(name) && !is_transactional_message {
             self.transaction.note_irreversible_effect();
@@ -174,6 +175,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
 
     let client = view.gateway.client().clone();
+    // The privilege depends on the role of the target session, so look that up on all nodes.
     if !view.snapshot().is_superuser() {
         let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
@@ -281,6 +283,7 @@ impl AdvisoryCall {
         Some(AdvisoryCall { kind, shared })
     }
 
+    /// Takes or releases the advisory lock that the arguments name: one `bigint`, or two integers.
     async fn run(self, backend: &Backend, arguments: &[Datum]) -> SqlResult<Datum> {
         let numbers: Vec<i64> = arguments.iter().filter_map(Datum::as_i64).collect();
         let name = match numbers.as_slice() {

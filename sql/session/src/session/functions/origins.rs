@@ -125,6 +125,7 @@ pub(crate) async fn origin_function(
         "advance" => {
             let origin = find_origin(access, name).await?;
             let lsn = datum_to_lsn(arguments.get(1))?;
+            // An origin that a live session holds cannot be moved. `former` is a holder that has ended, if any.
             let former = origin.former_holder(&client).await?;
             let timeline_start = client.timeline_start().await?.0;
             let set = |progress: &mut Progress| {
@@ -177,6 +178,7 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
     origin::remove(&access.txn().await?, name).await
 }
 
+/// Implements `pg_replication_origin_session_setup`: makes this session the only holder of the origin `name`.
 async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
     let origin = find_origin(access, name).await?;
     let client = access.gateway.client().clone();
@@ -186,6 +188,7 @@ async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
     }
 
     origin.check_timeline(&client).await?;
+    // Take the origin over from a holder that has ended, if any. A live holder makes this fail.
     let former = origin.former_holder(&client).await?;
     origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
     access.transaction.routines.origin = Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));

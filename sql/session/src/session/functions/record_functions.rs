@@ -75,6 +75,8 @@ impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
     pub(crate) fn call_record_function(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
+            // Slot functions see other sessions' state, so later statements need a new snapshot. No rollback undoes
+            // them, so the statement must not be retried.
             crate::session::host::nested_reads::note_observation();
             self.session.borrow_mut().transaction.note_irreversible_effect();
             let mut session = self.session.borrow_mut();

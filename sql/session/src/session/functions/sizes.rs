@@ -31,7 +31,7 @@ fn matches_name_or_oid(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
 
 /// Handles an unknown object in a size function such as `pg_database_size`. Fails if it was given by name, and returns
 /// `None` if it was given by oid.
-fn unknown_object(name_or_oid: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
+fn fail_if_unknown_name(name_or_oid: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
     match name_or_oid {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
         _ => Ok(None),
@@ -43,6 +43,7 @@ fn table_ranges(table: &Table) -> Vec<KeyRange> {
     indexes.chain([table.rows()]).collect()
 }
 
+/// Returns the key ranges that the size function `function` measures for a relation; `None` for an unknown oid.
 fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum]) -> SqlResult<Option<Vec<KeyRange>>> {
     let oid = arguments[0].as_i64().unwrap_or(0) as u32;
     let fork = if let Some(Datum::Text(fork)) = arguments.get(1) { fork.as_str() } else { "main" };
@@ -66,6 +67,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
         return Ok(None);
     }
 
+    // FlareDB has none of PostgreSQL's other forks (such as the free space map), so their size is 0.
     Ok(Some(match function {
         _ if fork != "main" => Vec::new(),
         "pg_indexes_size" => indexes,
@@ -85,6 +87,7 @@ fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
         || catalog.objects().any(|object| oids::view(object.id) == oid)
 }
 
+/// Returns the key ranges of all tables of a database; `None` for an unknown oid. Fails with 42501 without CONNECT.
 fn database_ranges(
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,
@@ -94,7 +97,7 @@ fn database_ranges(
         .databases()
         .find(|database| matches_name_or_oid(name_or_oid, oids::database(database.id), &database.name))
     else {
-        return unknown_object(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
+        return fail_if_unknown_name(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
 
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
@@ -107,7 +110,7 @@ fn tablespace_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<O
     match TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
         Some(0) => Ok(Some(leased.current().tables().flat_map(table_ranges).collect())),
         Some(_) => Ok(Some(Vec::new())),
-        None => unknown_object(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
+        None => fail_if_unknown_name(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
     }
 }
 

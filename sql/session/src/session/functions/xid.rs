@@ -57,6 +57,8 @@ pub(crate) async fn current_xid(access: &mut TransactionAccess<'_>) -> SqlResult
 /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
 pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u32) -> SqlResult<Datum> {
     access.txn().await?;
+    // Under READ COMMITTED the transaction has no fixed snapshot, so each call computes a new list. Otherwise the first
+    // list is kept for the whole transaction.
     let text = match (access.open(false)?.fixed_snapshot(), access.backend.xid_snapshot()) {
         (None, _) => {
             // An id that the running statement has assigned is newer than the statement's snapshot.

@@ -20,13 +20,15 @@ impl SettingsEditor<'_> {
         for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
             self.settings.set_unchecked(name, value);
         }
-        self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
+        // Resetting the session's authorization makes the login role its user.
+        let is_local = false;
+        self.assign_setting(SESSION_AUTHORIZATION, None, is_local)?;
 
         let roles = self.snapshot().roles().clone();
         let mut sources = BTreeMap::new();
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
-            if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
+            if let Err(error) = self.apply_setting(&default.name, Some(&default.value), is_local) {
                 self.outbox.add_notice(error.with_severity(Severity::Warning));
                 continue;
             }
@@ -41,7 +43,7 @@ impl SettingsEditor<'_> {
 
         for (name, value) in start_options::startup_settings(&startup.parameters)? {
             self.view().check_setting_privilege(&name, self.settings.session_roles().user)?;
-            self.apply_setting(&name, Some(&value), false)?;
+            self.apply_setting(&name, Some(&value), is_local)?;
             sources.insert(name.to_lowercase(), "client");
         }
 
@@ -108,6 +110,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.view().check_setting(name, self.settings.session_roles().user)?;
 
+        // A text search configuration is stored under its qualified name, so that a later search path cannot change it.
         let configuration = match value {
             Some(value) if name.eq_ignore_ascii_case(TEXT_SEARCH_CONFIG_SETTING) => {
                 Some(text_search_configuration(&self.snapshot(), value)?)
@@ -120,6 +123,7 @@ impl SettingsEditor<'_> {
             self.transaction.set_seed(parse_seed(value)?)?;
         }
 
+        // A plain SET inside a function outlasts that function's own SET clause for the same name.
         if !local {
             self.settings.keep_after_function_exit(name);
         }
@@ -151,6 +155,7 @@ impl SettingsEditor<'_> {
             self.name_resolution.schema_changes += 1;
         }
 
+        // Unlike SET LOCAL, a plain SET is also part of the values that remain after COMMIT.
         if !local {
             self.transaction.record_setting(name, self.settings);
         }
@@ -171,6 +176,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn reset_all(&mut self) {
         self.name_resolution.schema_changes += 1;
         self.transaction.save_settings(self.settings);
+        // The values that remain after COMMIT are kept apart from those of SET LOCAL, and must be reset too.
         if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(self.settings);
         }

@@ -113,6 +113,7 @@ impl SettingsEditor<'_> {
         self.transaction.save_settings(self.settings);
         let depth = self.settings.frame_depth();
 
+        // `role` and `session_authorization` switch the user, so they are applied separately, after the other settings.
         let catalog = self.snapshot();
         let mut values = Vec::new();
         let mut identities = Vec::new();
@@ -162,6 +163,7 @@ impl SettingsEditor<'_> {
                     ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
                 }
                 None => {
+                    // Setting the value on a copy validates it without changing the session.
                     self.settings.clone().set(&name, &value)?;
                     continue;
                 }

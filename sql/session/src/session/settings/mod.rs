@@ -604,6 +604,8 @@ impl Settings {
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
     /// `leave_frames`.
     pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
+        // Save the values to restore. `None` marks a setting that follows ALTER SYSTEM, and must do so again
+        // afterwards.
         let own_value = |name: &str| match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
             _ => Some(self.show(name).unwrap_or_default().to_owned()),
@@ -642,6 +644,7 @@ impl Settings {
                 }
             }
 
+            // If the function's SET clauses have switched the role, switch back.
             if let Some(outer) = frame.outer_roles {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
                 for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| POSITIONS[name]) {
@@ -750,6 +753,7 @@ impl Settings {
         match slot_of(name)? {
             SettingSlot::BuiltIn(at) => {
                 let value = self.canonical_value(&BUILTIN_SETTINGS[at], value)?;
+                // From now on the session has its own value, and no longer follows ALTER SYSTEM.
                 if !self.values.assigned[at] {
                     Arc::make_mut(&mut self.values).assigned[at] = true;
                 }

@@ -60,6 +60,8 @@ impl Session {
         self.run_schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
     }
 
+    /// Runs CREATE SCHEMA, and then the statements within it (`elements`) as the schema's owner. `qualifiers` are the
+    /// schemas that those statements name, which must all be the new one.
     async fn create_schema(
         &mut self,
         name: Option<&str>,
@@ -82,6 +84,7 @@ impl Session {
             return Ok(());
         }
 
+        // The statements within CREATE SCHEMA find the new schema first in their search path.
         let path: Vec<String> =
             [&name].into_iter().chain(self.settings.search_path().iter()).map(|schema| quoted(schema)).collect();
         let change = AccessChange::Owner {

@@ -97,6 +97,7 @@ pub(crate) async fn update_derived_objects(
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
 ) -> SqlResult<()> {
+    // Each `settle` adds to `pending` what the statement's changes imply for one kind of dependent object.
     owner::settle(before, pending)?;
     ddl::table::row_type::settle(before, pending)?;
     foreign_key::settle(before, pending)?;
@@ -105,6 +106,7 @@ pub(crate) async fn update_derived_objects(
     comment::settle(before, pending);
     ddl::table::statistics::settle(before, pending)?;
     publication::settle(before, pending)?;
+    // Column statistics are stored by storage id, so they must follow a table that has got new storage.
     let moves = ddl::table::statistics::storage_moves(before, pending);
     table::statistics::column::copy(gateway.client(), &moves).await
 }
@@ -120,7 +122,7 @@ impl Session {
         let checkpoint = self.checkpoint();
         let mut retries = 0;
         loop {
-            let result = match self.change_schema(statement, single).await {
+            let result = match self.run_ddl_uncommitted(statement, single).await {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
                 other => other,
             };
@@ -150,18 +152,21 @@ impl Session {
         self.guard().run(pause).await
     }
 
-    pub(crate) async fn change_schema(
+    /// Runs DDL in the open transaction without committing, and returns its command tag. Repeats it if another
+    /// transaction has changed the same objects meanwhile. `single` means that it is its own transaction.
+    pub(crate) async fn run_ddl_uncommitted(
         &mut self,
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<&'static str> {
-        // Only what the attempts themselves do can keep the statement from being repeated.
+        // An attempt with an effect that no rollback undoes must not be repeated. Earlier statements' effects do not
+        // count, so the flag is set aside meanwhile.
         let checkpoint = self.checkpoint();
         let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
 
         let mut attempts = 1;
         let result = loop {
-            match self.try_change_schema(statement, single).await.transpose() {
+            match self.try_run_ddl(statement, single).await.transpose() {
                 Some(result) => break result,
                 None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
                 None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
@@ -175,12 +180,9 @@ impl Session {
 
     /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
     /// changed the same objects or privileges meanwhile; the caller must then retry.
-    async fn try_change_schema(
-        &mut self,
-        statement: SchemaStatement<'_>,
-        single: bool,
-    ) -> SqlResult<Option<&'static str>> {
+    async fn try_run_ddl(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<Option<&'static str>> {
         gateway::thread::enter().await?;
+        // Take the table locks. An online table rewrite gets back `late_lock`, the exclusive lock to take near its end.
         let late_lock = if single {
             self.transaction().begin_online_schema_change(statement).await?
         } else {
@@ -188,6 +190,8 @@ impl Session {
             None
         };
 
+        // Others may have committed DDL during the lock wait, so move this transaction's changes onto the newest
+        // catalog.
         let txn = self.open_transaction(false)?.txn.clone();
         self.transaction().rebase();
         let base = self.catalog.of(self.backend.database.id);
@@ -204,7 +208,9 @@ impl Session {
         // were.
         let open = self.open_transaction(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
-        let searched = self.view().search_path_and_role(&pending.catalog, true);
+        // The statement may create a temporary object, so the search path must include the temporary schema.
+        let may_create = true;
+        let searched = self.view().search_path_and_role(&pending.catalog, may_create);
         Arc::make_mut(&mut pending.catalog).search(searched);
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let before = Arc::clone(&pending.catalog);
@@ -244,6 +250,7 @@ impl Session {
             self.transaction().record_truncate(&before, truncate).boxed().await?;
         }
 
+        // DDL in a transaction block gives its transaction an id, which other sessions see in their snapshots.
         if self.transaction.in_block() && self.open_transaction(false)?.txn.is_some() {
             xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
@@ -280,6 +287,7 @@ impl Session {
                 (tag, ddl::drop::run(&gateway, pending, request, &transaction).await?)
             }
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
+                // Change the type's definition first, and then (`follow`) the tables that store values of it.
                 let before = Arc::clone(&pending.catalog);
                 self.define_object(pending, sql, tag).await?;
                 let evaluator = SessionEvaluator::new(self);
@@ -335,6 +343,7 @@ impl Session {
         let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.view().session_snapshot() };
         self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
 
+        // Note any new temporary object, so that the session drops it when it ends.
         let schema = self.view().temporary_schema();
         self.name_resolution.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
@@ -362,6 +371,7 @@ impl Session {
         let gateway = &Arc::clone(&self.gateway);
         let session_snapshot = Arc::clone(&pending.session_snapshot);
         let counters = Arc::clone(&self.transaction.cumulative.counters);
+        // An index's functions run as the table's owner, who must not gain the privileges of the session's user.
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
                 SessionEvaluator::for_indexes(self, table)
@@ -383,6 +393,7 @@ impl Session {
             Ddl::Truncate(statement) => {
                 let before = Arc::clone(&pending.catalog);
                 let notices = truncate::truncate(gateway, pending, statement).await?;
+                // A table with new storage has been emptied. Report that to the cumulative statistics.
                 for table in &pending.changes.put {
                     if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
                         counters.truncated(catalog::oids::of(table.id));
@@ -465,6 +476,8 @@ impl TransactionAccess<'_> {
     async fn begin_online_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.check_ddl_allowed(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
+            // `locks::online` names the table if it can be rewritten while writes go on. That needs only a weak lock at
+            // first. Ask again once it is held, because the table may have changed during the wait.
             let table =
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
             self.lock_tables_for("ALTER TABLE", table).await?;
@@ -482,6 +495,7 @@ impl TransactionAccess<'_> {
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
     pub(crate) async fn check_ddl_allowed(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        // Wait for a valid catalog lease, without which this node's catalog may be stale.
         self.catalog.held().await?;
 
         let command = match statement {
@@ -538,6 +552,7 @@ impl TransactionAccess<'_> {
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
         }
 
+        // The statement may have registered changed types, so restore the old type definitions.
         if !pending.changes.put_objects.is_empty() {
             catalog::user_types::learn(before);
         }
@@ -549,11 +564,13 @@ impl TransactionAccess<'_> {
 
     /// Makes a statement's schema changes the transaction's pending changes.
     pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+        // Invalidate the session's resolved names, and let it see the types that the statement has defined.
         self.name_resolution.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
 
         let open = self.open(false)?;
         if let Some(current) = &open.pending {
+            // The statement worked on a copy, while its functions counted their writes to new tables in the original.
             pending.keep_fills_of(current);
         }
         // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.

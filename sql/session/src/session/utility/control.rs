@@ -67,6 +67,7 @@ impl Session {
         Ok(RunningStatement::completed(tag))
     }
 
+    /// Runs SHOW for the setting `name`, for `all`, or for the node's counter `flaredb.planner_runs`.
     fn show(&mut self, name: &str) -> SqlResult<RunningStatement> {
         let runs = self.node.planner_runs().to_string();
         let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
@@ -87,8 +88,10 @@ impl Session {
             DiscardTarget::All => {
                 self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
 
+                // A value of `None` resets the setting.
+                let is_local = false;
                 for name in [SESSION_AUTHORIZATION, ROLE] {
-                    self.settings_editor().assign_setting(name, None, false)?;
+                    self.settings_editor().assign_setting(name, None, is_local)?;
                 }
                 self.statements.clear();
                 self.portals.clear();

@@ -49,6 +49,7 @@ impl UtilityStatement for CreatePgCron {
         Box::pin(async move {
             session.open_transaction(false)?;
 
+            // The extension's tables and functions are created by ordinary statements, unless it already exists.
             let mut definitions = Vec::new();
             if session.snapshot().extension(pg_cron::NAME).is_none() {
                 check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name)?;

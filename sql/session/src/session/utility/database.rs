@@ -86,7 +86,7 @@ impl Session {
             return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
         }
 
-        self.change_schema(SchemaStatement::Database(statement), true).await?;
+        self.run_ddl_uncommitted(SchemaStatement::Database(statement), true).await?;
 
         // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
         // connected to the empty `template1` while they create databases.
@@ -97,6 +97,7 @@ impl Session {
                 _ => error,
             };
             wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
+            // Write out the values that nodes cache for sequences, so that the copy starts from the current ones.
             catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
 

@@ -50,6 +50,7 @@ impl Session {
         Ok(created_roles)
     }
 
+    /// Copies `database` of a backup to the new database `name`, and commits. Returns the roles that had to be created.
     async fn restore_database(
         &mut self,
         mut backup: Box<dyn RecordSource>,
@@ -68,6 +69,7 @@ impl Session {
             error.with_message(message).with_detail(format!("Its databases are: {names}."))
         })?;
 
+        // Once the catalog lease is valid, create an empty database. The copy fills it in the same transaction.
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;
         self.open_transaction(false)?;
@@ -80,7 +82,7 @@ impl Session {
             is_template: false,
             connection_limit: None,
         };
-        self.change_schema(SchemaStatement::Database(&create), true).boxed().await?;
+        self.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
 
         let original = SourceDatabase { all: &all, database: &database, kind: SourceKind::Backup };
         self.copy_database(&name, original, &mut *backup).boxed().await

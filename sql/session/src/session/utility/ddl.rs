@@ -97,6 +97,7 @@ impl Session {
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
 
+        // The first transaction only marks the partition as being detached. The second one, below, completes that.
         let statement = self.run_schema_change(change, true).await?;
         let before = self.snapshot();
         let (parent, partition) = match (before.relation(&alter.name), alter.actions[0].relative()) {
@@ -133,6 +134,8 @@ impl Session {
     async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         self.open_transaction(false)?;
 
+        // Replace each LIKE clause by the columns and constraints that it copies, and collect what must follow the
+        // table.
         let (name, exists) = self.view().resolve_new_name(create)?;
         let mut expanded = CreateTable { likes: Vec::new(), ..create.clone() };
         let mut indexes = Vec::new();

@@ -60,7 +60,7 @@ impl Session {
         let mut pending = PendingDdl::new(&emptied);
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let earlier_notices = self.outbox.notice_count();
-        let applied = self.apply_and_settle(&mut pending, statement).await;
+        let applied = self.apply_with_derived_objects(&mut pending, statement).await;
 
         // Keep only a copy of the changes, and undo the statement whether or not it has succeeded.
         let mut changes = pending.changes.clone();
@@ -71,6 +71,7 @@ impl Session {
             return Err(error);
         }
 
+        // The changed tables still point at the empty storage, so give them their real one back.
         for table in &mut changes.put {
             if let Some(stored) = actual.by_id(table.id) {
                 *table = with_storage_of(table, stored);
@@ -79,7 +80,12 @@ impl Session {
         Ok(DryRun { changes, notices: self.outbox.take_notices_after(earlier_notices) })
     }
 
-    async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {
+    /// Applies a statement to `pending`, checks the result, and updates the objects that are derived from it.
+    async fn apply_with_derived_objects(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: SchemaStatement<'_>,
+    ) -> SqlResult<()> {
         let before = Arc::clone(&pending.catalog);
         let settings = self.view().timed_settings();
         let transaction = self.transaction().ddl_transaction(&settings, true);

@@ -168,6 +168,7 @@ pub(super) struct EventTriggerRunner<'a> {
 }
 
 impl EventTriggerRunner<'_> {
+    /// Runs the command, and fires its events before and after it. With `single`, also commits.
     async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let tag = self.command.tag;
         let commits_itself = single && self.command.is_concurrent;
@@ -178,6 +179,7 @@ impl EventTriggerRunner<'_> {
         }
 
         self.fire_event(DdlEvent::CommandStart).await?;
+        // A command with CONCURRENTLY runs its own transactions, so the start triggers' writes are committed first.
         if commits_itself {
             Box::pin(self.check_concurrent_command()).await?;
             self.session.commit().await?;
@@ -195,6 +197,7 @@ impl EventTriggerRunner<'_> {
         let (statement, executed) = self.run_and_record(portal, commits_itself).await?;
         self.session.fire_remaining_rewrites()?;
 
+        // Record what the command has done, for the functions by which the remaining triggers ask about it.
         let frame = self.session.transaction.routines.command_frame()?;
         frame.dropped_objects =
             named_objects.map(|objects| executed.dropped(objects)).filter(|dropped| !dropped.is_empty());
@@ -219,10 +222,12 @@ impl EventTriggerRunner<'_> {
         let before = self.session.snapshot();
         let earlier_notices = self.session.outbox.notice_count();
         let statement = self.session.run_command(portal, single).await;
+        // A dry run for `table_rewrite` may already have sent some of the command's notices.
         self.session.outbox.drop_repeated_notices(earlier_notices, self.session.transaction.routines.dry_run_notices());
         self.session.outbox.order_notices(earlier_notices, &self.session.backend);
         let statement = statement?;
 
+        // Collect the ids of the objects that the command may have changed, for `pg_event_trigger_ddl_commands`.
         let mut written_ids = Vec::new();
         if single {
             // The command has committed, so its tables are no longer among the transaction's changes.
@@ -263,6 +268,7 @@ impl EventTriggerRunner<'_> {
     /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
     /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
     async fn check_concurrent_command(&mut self) -> SqlResult<()> {
+        // If the start triggers have written nothing, their commit needs no check.
         let has_xid = self.session.backend.xid() != 0;
         let open = self.session.open_transaction(false)?;
         let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
@@ -270,6 +276,7 @@ impl EventTriggerRunner<'_> {
             return Ok(());
         }
 
+        // A dry run executes the command on empty tables and discards it, which reveals the command's errors.
         if analyzer::ddl::object::DropStatement::of(self.parsed).is_some() {
             let dry_run = self.session.dry_run(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
             if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
@@ -313,6 +320,7 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
         return false;
     }
 
+    // Look at the newest catalog. Without a valid lease it may be stale, so assume that there are triggers.
     access.rebase();
     access.settings.is_on("event_triggers")
         && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())

@@ -49,6 +49,7 @@ impl UtilityStatement for Maintenance {
             if let Some(command) = self.alone {
                 session.transaction.check_top_level(command, &session.backend)?;
             }
+            // Index expressions can call functions, which must not start another VACUUM or ANALYZE.
             let is_vacuum = matches!(self.tag, "VACUUM" | "ANALYZE");
             let was_in_vacuum = session.transaction.routines.is_in_vacuum;
             if is_vacuum && was_in_vacuum {
@@ -56,6 +57,7 @@ impl UtilityStatement for Maintenance {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
 
+            // `kept` lists the tables that the statement names.
             let catalog = session.snapshot();
             for target in &self.kept {
                 check_target_exists(&catalog, target)?;
@@ -76,7 +78,7 @@ impl UtilityStatement for Maintenance {
             }
 
             session.transaction.routines.is_in_vacuum |= is_vacuum;
-            let result = session.maintain_all(self, &catalog, single).await;
+            let result = session.maintain_target_tables(self, &catalog, single).await;
             session.transaction.routines.is_in_vacuum = was_in_vacuum;
             result.map(|()| RunningStatement::completed(self.tag))
         })
@@ -143,13 +145,14 @@ impl Session {
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
-    async fn maintain_all(
+    async fn maintain_target_tables(
         &mut self,
         statement: &Maintenance,
         catalog: &CatalogSnapshot,
         single: bool,
     ) -> SqlResult<()> {
         let client = self.gateway.client().clone();
+        // VACUUM resets each table's count of dead rows, for which it needs the cluster's present totals.
         let totals =
             if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client)).await?) } else { None };
 
@@ -195,6 +198,7 @@ impl Session {
         let catalog = self.snapshot();
         let verb = statement.tag.to_lowercase();
         let name = &table.name;
+        // The database's owner may vacuum and analyse any table, but may not cluster it.
         if let Err(error) = catalog.check_maintain(&Securable::table(table)) {
             if statement.tag == CLUSTER_TAG {
                 return if is_named { Err(error) } else { Ok(false) };
@@ -211,6 +215,8 @@ impl Session {
         let lock_request =
             TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
         self.transaction().check_not_as_of(statement.tag)?;
+        // Wait for a valid catalog lease. A table that this transaction has created is invisible to others, and needs
+        // no lock.
         self.catalog.held().await?;
         let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
             Ok(())
@@ -220,6 +226,7 @@ impl Session {
 
         // The table may have been changed or dropped during the wait for its lock.
         self.transaction().rebase();
+        // After a rewrite in PostgreSQL no column has `atthasmissing`, so show the same here.
         if rewrites
             && locked.is_ok()
             && self.snapshot().by_id(table.id).is_some_and(|current| current.shows_missing_values())
@@ -316,6 +323,7 @@ async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &
         access.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
     }
 
+    // A table that has lost its last child keeps `relhassubclass` until the next ANALYZE, as in PostgreSQL.
     if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
         return Ok(());
     }
@@ -330,6 +338,7 @@ fn change_descriptor(
 ) -> SqlResult<()> {
     let base = access.catalog.of(access.backend.database.id);
     let mut pending = access.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+    // `next` copies the descriptor with its version incremented.
     let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
     change(&mut new);
     pending.put(Arc::new(new));

@@ -73,14 +73,17 @@ impl Session {
             return Ok(outcome);
         }
 
+        // The owner may lack privileges on the new view, so grant them for the time of the fill.
         let original_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
-        let count = self.refresh_materialized_view(&name, false, true).await?;
+        let concurrently = false;
+        let count = self.refresh_materialized_view(&name, concurrently, create.with_data).await?;
         set_protection(&mut self.transaction(), original_protection)?;
         Ok(CreateAsOutcome::Filled(count))
     }
 
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
     fn query_first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
+        // Analyse again if the catalog has changed while the query's tables were being locked.
         loop {
             let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.view().session_snapshot())?;
             let Some(query) = statement.queries.pop() else { return Ok(None) };
@@ -157,6 +160,7 @@ impl Session {
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
 
+        // A materialized view refuses writes, so open it for the fill. Without CONCURRENTLY it also starts out empty.
         let change = Change::Open { name, anew: !concurrently };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         let original_protection = allow_owner_to_fill(&mut self.transaction(), &shown)?;
@@ -183,6 +187,7 @@ impl Session {
         allowed?;
         set_protection(&mut self.transaction(), original_protection)?;
 
+        // The view's query may have dropped the unique index that CONCURRENTLY requires.
         let has_key = |view: &catalog::Table| view.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
             let message = format!("could not find suitable unique index on materialized view \"{}\"", table.name);

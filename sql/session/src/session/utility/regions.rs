@@ -129,6 +129,7 @@ fn table_of_index(
     }
 }
 
+/// Evaluates a SPLIT clause to the keys at which the table or its index is split. May add a notice to `outbox`.
 fn split_keys_of(
     gateway: &Gateway,
     format: &FormatSettings,
@@ -141,10 +142,10 @@ fn split_keys_of(
         Target::Table { .. } | Target::Create(_) => None,
     };
 
-    let borders =
+    let boundaries =
         with_constant_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
-    if let Some(remark) = borders.remark {
+    if let Some(remark) = boundaries.remark {
         outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
     }
-    Ok(borders.keys)
+    Ok(boundaries.keys)
 }

@@ -49,6 +49,7 @@ impl UtilityStatement for Reindex {
         Box::pin(async move {
             check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
             session.transaction().check_not_as_of(COMMAND_TAG)?;
+            // Wait for a valid catalog lease, without which this node's catalog may be stale.
             session.catalog.held().await?;
 
             for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
@@ -102,7 +103,7 @@ fn system_reindex_error() -> SqlError {
 
 /// Checks REINDEX CONCURRENTLY of an index, which the statement names itself if `is_named`. Returns the warning with
 /// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
-fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
+fn concurrent_skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
     let index = &codec.descriptor;
     let is_exclusion = table.exclusions().any(|(excluding, _)| excluding.id == index.id);
     if is_exclusion && is_named {
@@ -146,7 +147,7 @@ impl Session {
             match indexes {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
-                _ if let Some(warning) = skip_warning(&target.table, index, indexes.is_some())? => {
+                _ if let Some(warning) = concurrent_skip_warning(&target.table, index, indexes.is_some())? => {
                     self.outbox.add_notice(warning)
                 }
                 _ => {
@@ -158,6 +159,7 @@ impl Session {
                     let built = guard
                         .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
                         .await;
+                    // After a failure, an invalid index returns to the state in which it constrains no write.
                     if built.is_err() && !index.descriptor.public {
                         abandon_build(&gateway, id, index.descriptor.id).await;
                     }
@@ -171,6 +173,7 @@ impl Session {
     /// Ends REINDEX CONCURRENTLY of the table `id`: waits for the transactions that use the table, because their
     /// snapshots may show its indexes before the repair. The session must hold no lock on it.
     async fn wait_for_index_users(&mut self, id: u32) -> SqlResult<()> {
+        // A table whose only relation name is its own has no indexes.
         if self.snapshot().by_id(id).is_none_or(|table| table.relation_names().count() == 1) {
             return Ok(());
         }
@@ -179,6 +182,7 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let lock_request = self.settings.lock_request(COMMAND_TAG);
         self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
+        // That transaction served only to wait.
         self.rollback();
         Ok(())
     }
@@ -202,11 +206,14 @@ impl Session {
         Ok(())
     }
 
+    /// Rebuilds one index in the open transaction, from the newest rows of its table, which the caller has locked.
     async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
         let table = &target.table;
         let index = &codec.descriptor;
         self.backend.begins_progress(COMMAND_TAG, table.id, index.id);
 
+        // A table that this transaction has created is "unpublished": no one else sees it, so its rows need no locks,
+        // and it is written in the separate KV transaction `filling`.
         let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
         let locking =
             Some(self.transaction().row_locking(COMMAND_TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
@@ -214,6 +221,7 @@ impl Session {
         let guard = self.guard();
         let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
+        // A deferrable unique index can store duplicates, so uniqueness needs a check of its own.
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
         }
@@ -225,8 +233,11 @@ impl Session {
             let base = self.catalog.of(self.backend.database.id);
             let complete_at = reader.main().read_ts().await?;
             let pending = self.open_transaction(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
+            // Store a new version of the descriptor. Only snapshots from `complete_at` on may use the index.
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
-            set_state(&mut valid, index.id, true, false);
+            let is_public = true;
+            let is_delete_only = false;
+            set_state(&mut valid, index.id, is_public, is_delete_only);
             Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
             self.name_resolution.schema_changes += 1;
         }
@@ -263,6 +274,7 @@ fn indexes_to_rebuild(
                 access.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
             }
 
+            // A partitioned index or table stands for those of all its partitions.
             Ok(match table.index_id(&name.1).filter(|_| is_index) {
                 Some(index) => {
                     let tree = catalog::dependency::index_tree(&catalog, table, index);

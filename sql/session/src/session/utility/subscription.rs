@@ -32,7 +32,7 @@ use crate::session::{
 };
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
-const TAKEOVER_ATTEMPTS: u32 = 20;
+const ORIGIN_TAKEOVER_ATTEMPTS: u32 = 20;
 /// The `pg_proc.oid` of `pg_stat_reset_subscription_stats`.
 const RESET_STATS_FUNCTION_OID: u32 = 6232;
 
@@ -66,6 +66,7 @@ struct SubscriptionCommand<'a> {
 }
 
 impl SubscriptionCommand<'_> {
+    /// Checks the statement, does its work on the publisher if it has any, and then changes the local catalog.
     async fn run(mut self) -> SqlResult<RunningStatement> {
         let SubscriptionCommand { statement, is_autocommit: single, .. } = self;
         self.session.transaction().check_ddl_allowed(SchemaStatement::Subscription(statement, None)).await?;
@@ -78,6 +79,7 @@ impl SubscriptionCommand<'_> {
             self.session.transaction.check_top_level(command, &self.session.backend)?;
         }
 
+        // Compute the subscription as the statement would leave it, from the newest catalog.
         self.session.transaction().rebase();
         let object = match (changed(&self.session.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
@@ -130,6 +132,8 @@ impl SubscriptionCommand<'_> {
                 Err(denied("must be superuser to skip transaction"))
             }
             SubscriptionAction::Skip(Some(_)) => {
+                // The subscription's replication origin records how far it has applied. Nothing before that can be
+                // skipped.
                 let client = self.session.gateway.client().clone();
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
                 let skipped = Lsn(subscription.skip_lsn);
@@ -250,6 +254,7 @@ pub(crate) async fn change_subscription(
 ) -> SqlResult<&'static str> {
     let mut object: ObjectDescriptor = changed(&pending.catalog, statement)?;
     let txn = access.txn().await?;
+    // Beside its catalog entry, a subscription has a replication origin (its progress) and the state of its tables.
     if matches!(statement.action, SubscriptionAction::Drop { .. }) {
         origin::remove(&txn, &origin_name(object.id)).await?;
         state::remove(&txn, object.id).await?;
@@ -298,7 +303,7 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
 
 /// Ends the session that holds an origin, and makes `holder` hold it.
 async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionRef) -> SqlResult<()> {
-    let mut attempts_left = TAKEOVER_ATTEMPTS;
+    let mut attempts_left = ORIGIN_TAKEOVER_ATTEMPTS;
     loop {
         let former = origin.newest_progress(client).await?.holder;
         if let Some(former) = former.filter(|former| *former != holder)
@@ -307,6 +312,7 @@ async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionR
             client.signal(SignalRequest { pid: former.pid, terminate: true, ..SignalRequest::default() }).await?;
         }
 
+        // The change fails if a restarted worker has taken the origin meanwhile. That worker is then ended too.
         match origin.change(client, former, |progress| progress.holder = Some(holder)).await {
             Err(error) if error.sqlstate == SqlState::OBJECT_IN_USE && attempts_left > 0 => attempts_left -= 1,
             result => return result.map(drop),

@@ -63,6 +63,7 @@ fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
     };
     let has_new_column = new.visible().any(|(_, column)| old.columns.iter().all(|other| other.id != column.id));
 
+    // The scan reads a column that is dropped or changes its type, or reads the whole row while that gains a column.
     old.visible().any(|(at, _)| is_read(at) && !is_kept(at))
         || (has_new_column && old.visible().all(|(at, _)| is_read(at)))
 }
@@ -116,6 +117,7 @@ impl RoutineState {
     /// that a `table_rewrite` trigger sees the new definitions of its command.
     pub(crate) fn introspection_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         self.firing_rewrites().fold(catalog, |catalog, rewrites| {
+            // Deriving a catalog is costly, so the last result is reused while the base catalog is the same.
             let mut cached = rewrites.catalogs.lock();
             cached.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
             let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
@@ -170,6 +172,7 @@ impl Session {
         let position = frame.and_then(|frame| frame.rewrites.queue.iter().position(|(oid, _)| *oid == oids::of(table)));
         let Some(position) = position else { return Ok(()) };
 
+        // Compare the transaction's uncommitted schema changes before and after the triggers.
         let before = self.open_transaction(false)?.pending.clone();
         self.fire_rewrites(position + 1)?;
         let after = self.open_transaction(false)?.pending.clone();

@@ -46,12 +46,13 @@ impl Session {
         if !dropped.is_empty() {
             let request = cascading_drop(dropped.iter().map(|table| table.address()));
             let notice_count = self.outbox.notice_count();
-            self.change_schema(SchemaStatement::Drop(&request), false).await?;
+            self.run_ddl_uncommitted(SchemaStatement::Drop(&request), false).await?;
             self.outbox.truncate_notices(notice_count);
         }
 
         let after_drop = self.snapshot();
         let remaining = Vec::from_iter(emptied.iter().filter_map(|table| after_drop.by_id(table.id)));
+        // Emptying a table would break the foreign keys of any table that references it and keeps its rows.
         for table in &remaining {
             let mut children = table.family.referrers.iter().filter_map(|id| after_drop.by_id(*id));
             if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
@@ -76,7 +77,7 @@ impl Session {
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.settings_editor().enter_frame(&[], Some(POSTGRES_OID))?;
-        let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
+        let changed = self.run_ddl_uncommitted(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
         self.settings.leave_frames(depth);
         changed.map(drop)
     }
@@ -90,6 +91,7 @@ impl Session {
         }
     }
 
+    /// Drops all objects in a temporary schema, with what depends on them. A failure is only logged.
     async fn drop_schema_contents(&mut self, schema: &str) {
         let catalog = self.snapshot();
         let single = !self.transaction.in_block();
@@ -129,6 +131,8 @@ impl SqlNode {
             return Ok(());
         }
 
+        // A schema's name has the id of its gateway (SQL node). It is orphaned if all nodes answer, and none has that
+        // id.
         let stores = self.gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
         let answers = self.gateway.client().gateways().await?;
         let mut members = stores.filter(|store| store.state() != StoreState::Removed);

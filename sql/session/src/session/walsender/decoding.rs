@@ -113,6 +113,7 @@ impl SessionHost<'_> {
     /// Runs `function`, which is `pg_logical_slot_{get,peek}_{changes,binary_changes}`. Those for text fail with 0A000,
     /// because the output of `pgoutput` is binary.
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        // The changes come from other sessions, so later statements of the calling function need a new snapshot.
         note_observation();
         let request = ChangesRequest::new(arguments)?;
         let mut session = self.session.borrow_mut();
@@ -128,6 +129,7 @@ impl SessionHost<'_> {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
 
+        // Decode up to a timestamp above all finished commits, so that the call ends even while others keep writing.
         let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
         let present = Lsn::at(self.guard.block_on(closing)??);
         let start = slot.begin_read(Lsn::default(), &options)?;

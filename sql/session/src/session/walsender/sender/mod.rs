@@ -33,13 +33,13 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two reads of the change feed. Each read sends a request to every store.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
 /// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
-const POLL_INTERVAL_PER_READ: u32 = 10;
+const POLL_INTERVAL_TO_READ_TIME_RATIO: u32 = 10;
 /// The longest interval while there are changes.
 const POLL_INTERVAL_BUSY: Duration = Duration::from_millis(100);
 /// The time to which the interval grows while there are no changes.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// The number of batches by which the decoder may be ahead of the connection.
-const BATCHES_AHEAD: usize = 2;
+const MAX_QUEUED_BATCHES: usize = 2;
 
 /// The result of one call of the decoder.
 struct DecodedBatch {
@@ -71,7 +71,7 @@ impl WalSender {
         let clock = Arc::clone(&view.gateway.config().clock);
         let timeout = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
 
-        let (queue, batches) = mpsc::channel(BATCHES_AHEAD);
+        let (queue, batches) = mpsc::channel(MAX_QUEUED_BATCHES);
         let decoder_clock = Arc::clone(&clock);
         let decoding = thread::drive(async move {
             if let Err(error) = run_decoder(decoder, &queue, &*decoder_clock).await {
@@ -156,12 +156,15 @@ impl WalSender {
         Ok(())
     }
 
+    /// Turns a batch of the decoder into messages for the client, and counts its transactions and bytes.
     fn messages_of(&mut self, batch: DecodedBatch) -> Vec<StreamMessage> {
         self.state.progress.is_streaming |= batch.is_caught_up;
         for output in &batch.outputs {
             if let Output::Message { data, ends_transaction, .. } = output {
-                self.pending_stats.0 += u64::from(*ends_transaction);
-                self.pending_stats.1 += data.len() as u64;
+                // Count for the slot's statistics.
+                let (transactions, bytes) = &mut self.pending_stats;
+                *transactions += u64::from(*ends_transaction);
+                *bytes += data.len() as u64;
             }
         }
         batch.outputs.into_iter().filter_map(|output| self.state.send(output)).collect()
@@ -205,9 +208,11 @@ async fn run_decoder(
         }
 
         if is_caught_up {
+            // Pause before the next read: in proportion to this read's cost if it had changes, and ever longer while
+            // idle.
             let read_time = clock.now().since(last_poll);
             interval = if has_changes {
-                (POLL_INTERVAL_PER_READ * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY)
+                (POLL_INTERVAL_TO_READ_TIME_RATIO * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY)
             } else {
                 POLL_INTERVAL_MAX.min(2 * interval)
             };

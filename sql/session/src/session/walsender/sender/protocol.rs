@@ -13,13 +13,13 @@ use crate::session::walsender::slots::SenderProgress;
 /// The time from 1970 to 2000, from which the protocol counts, in microseconds.
 const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
 /// The least time between two keepalives that only announce a new position.
-const KEEPALIVE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time without a keepalive. It tells a client that the sender is alive while a large transaction is read.
-const KEEPALIVE_PAUSE_MAX: Duration = Duration::from_secs(1);
+const MAX_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between two writes of the slot's confirmed position, each of which is a commit.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(200);
-/// Replaces `CONFIRM_PAUSE` while the slot's position is already past all transactions that were sent.
-const IDLE_CONFIRM_PAUSE: Duration = Duration::from_secs(1);
+const SLOT_CONFIRM_INTERVAL: Duration = Duration::from_millis(200);
+/// Replaces `SLOT_CONFIRM_INTERVAL` while the slot's position is already past all transactions that were sent.
+const IDLE_SLOT_CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The content of a CopyData message to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub(super) struct StreamState {
     /// Whether the client has been asked for a reply since its last one.
     is_reply_requested: bool,
     /// Whether the client waits for a keepalive.
-    owes_keepalive: bool,
+    is_keepalive_requested: bool,
 }
 
 impl StreamState {
@@ -94,7 +94,7 @@ impl StreamState {
             last_keepalive: (confirmed, now),
             last_reply: now,
             is_reply_requested: false,
-            owes_keepalive: true,
+            is_keepalive_requested: true,
         }
     }
 
@@ -120,17 +120,17 @@ impl StreamState {
     pub fn keepalive(&mut self, now: Instant) -> Option<StreamMessage> {
         let position = self.progress.sent;
         let (announced, announced_at) = self.last_keepalive;
-        let pause = if position > announced { KEEPALIVE_PAUSE_MIN } else { KEEPALIVE_PAUSE_MAX };
+        let pause = if position > announced { MIN_KEEPALIVE_INTERVAL } else { MAX_KEEPALIVE_INTERVAL };
         // After half of the timeout without feedback, the client is asked once for a reply.
         let is_late = self.timeout.is_some_and(|timeout| now.since(self.last_reply) >= timeout / 2);
         let wants_reply = is_late && !self.is_reply_requested;
-        if !(wants_reply || self.owes_keepalive || now.since(announced_at) >= pause) {
+        if !(wants_reply || self.is_keepalive_requested || now.since(announced_at) >= pause) {
             return None;
         }
 
         self.last_keepalive = (position, now);
         self.is_reply_requested = is_late;
-        self.owes_keepalive = false;
+        self.is_keepalive_requested = false;
         Some(StreamMessage::Keepalive { position, wants_reply })
     }
 
@@ -139,13 +139,14 @@ impl StreamState {
         let violation = |message: String| SqlError::new(SqlState::PROTOCOL_VIOLATION, message);
         let short = |_| violation("insufficient data left in message".to_owned());
         match data.try_get_u8().map_err(short)? {
+            // A standby status update: how far the client has written, flushed and applied the stream.
             b'r' => {
                 let mut number = || data.try_get_u64().map_err(short);
                 let written = number()?;
                 let flushed = number()?;
                 let applied = number()?;
                 let time = number()?;
-                self.owes_keepalive |= data.try_get_u8().map_err(short)? != 0;
+                self.is_keepalive_requested |= data.try_get_u8().map_err(short)? != 0;
 
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
                 let flushed = Lsn(flushed).min(self.highest_client_known_lsn.max(self.progress.sent));
@@ -180,7 +181,12 @@ impl StreamState {
     pub fn confirmation(&mut self, now: Instant) -> Option<Lsn> {
         let (confirmed, confirmed_at) = self.last_confirm;
         let flushed = self.progress.flushed;
-        let pause = if confirmed < self.progress.last_transaction_end { CONFIRM_PAUSE } else { IDLE_CONFIRM_PAUSE };
+        // Each write is a commit, so writes are paced, and more so while no sent transaction awaits its confirmation.
+        let pause = if confirmed < self.progress.last_transaction_end {
+            SLOT_CONFIRM_INTERVAL
+        } else {
+            IDLE_SLOT_CONFIRM_INTERVAL
+        };
         if flushed <= confirmed || confirmed_at.is_some_and(|at| now.since(at) < pause) {
             return None;
         }

@@ -92,7 +92,7 @@ impl SlotGuard {
 
         // The task has only a weak reference, so it ends after the guard is dropped.
         let GatewayConfig { spawn, clock, .. } = &acquisition.config;
-        spawn.spawn(verify_loop(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
+        spawn.spawn(verify_slot_periodically(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
         SlotGuard { acquired_slot: acquisition, _claim: claim }
     }
 
@@ -171,7 +171,7 @@ impl Drop for SlotGuard {
     }
 }
 
-async fn verify_loop(acquisition: Weak<AcquiredSlot>, clock: Arc<dyn kv::Clock>) {
+async fn verify_slot_periodically(acquisition: Weak<AcquiredSlot>, clock: Arc<dyn kv::Clock>) {
     loop {
         clock.sleep(SLOT_CHECK_INTERVAL).await;
         let Some(acquisition) = acquisition.upgrade() else { return };
@@ -195,10 +195,12 @@ impl AcquiredSlot {
         let selection = self.state.lock().selection.clone();
 
         let change = move |slot: &mut Slot, now: Timestamp| {
+            // Leave a slot alone if another session has taken it over, or if it has been invalidated.
             if slot.holder != holder || slot.invalidated_ms != 0 {
                 return;
             }
 
+            // The position must not pass the end of the previous millisecond, after which commits may still arrive.
             let present = Lsn::at(Timestamp::new(now.physical_ms(), 0).prev());
             slot.confirmed = slot.confirmed.max(flushed.min(present).0);
 
@@ -220,6 +222,7 @@ impl AcquiredSlot {
             Some(slot) => check_slot_valid(&slot).map(|()| slot.start()),
         };
 
+        // Remember the outcome for `check_readable`.
         let mut state = self.state.lock();
         match &start {
             Ok(start) => {

@@ -118,6 +118,7 @@ impl SlotAccess {
     /// Drops a slot of any database. Fails with 42704 if it does not exist, and with 55006 if another session has it,
     /// unless `wait` is set.
     pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> SqlResult<()> {
+        // The claim marks the slot as in use by this session until the function returns.
         let (slot, _claim) = self.become_holder(name, wait).await?;
         if !slots::remove(self.gateway.client(), &slot).await? {
             return Err(SqlError::serialization("Another session has taken the replication slot over."));
@@ -180,6 +181,7 @@ impl SlotAccess {
     /// Stores a new slot with the positions of `source`.
     async fn store_slot(&self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
         let client = self.gateway.client().clone();
+        // First delete the slots of dropped databases and ended sessions, which frees their names and places.
         maintenance::purge(&client, &self.catalog.current()).await?;
 
         let now = client.timestamp().await?;
