@@ -128,7 +128,6 @@ impl IndexRead {
         let mut txn = state.reader.txn(read.target.table.storage_id).as_statement();
         if !read.is_index_only && !state.reader.is_unpublished(read.target.table.storage_id) {
             // Announce that both the index and its table will be read, which lets the reads share a round trip.
-            // entries.
             txn.expect_reads(&Arc::from([index.form().range(), read.target.table.rows()]));
         }
 
