@@ -159,7 +159,7 @@ pub struct Session {
 // The explicit impl saves compile time, like those of `SqlNode`.
 #[expect(unsafe_code)]
 const _: () = {
-    fn _check_fields(value: &mut Session) -> impl Send {
+    fn _assert_fields_are_send(value: &mut Session) -> impl Send {
         let Session {
             node,
             gateway,
@@ -194,7 +194,7 @@ const _: () = {
         )
     }
 
-    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send`.
+    // SAFETY: `_assert_fields_are_send` compiles only if it names every field, and each is `Send`.
     unsafe impl Send for Session {}
 };
 
@@ -228,6 +228,7 @@ impl Session {
             name_resolution: NameResolution::default(),
         };
 
+        // `statement_timestamp()` and `clock_timestamp()` find their clock in the format settings.
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
         session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
@@ -269,6 +270,8 @@ impl Session {
     pub fn recover_from_panic(&mut self) -> SqlError {
         let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
 
+        // Forget the interrupted work: its queries, their writes to new tables, and the settings of the functions that
+        // they had entered.
         self.active = ActiveWork::Nothing;
         self.copy_in = None;
         self.transaction.active_queries = Vec::new();
@@ -335,6 +338,7 @@ impl Session {
             TransactionStatus::Failed => SessionState::IdleInFailedTransaction,
         };
 
+        // The statement has ended: reset its accounting, and show the new state in `pg_stat_activity`.
         thread::note_ready_for_query();
         self.backend.cancel.memory().end_statement();
         self.backend.rests(state, self.gateway.now_us());
@@ -419,6 +423,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.rollback();
+        // Release the table locks and the advisory locks, and remove the session from the gateway's list.
         self.transaction.tables.end(None);
         self.backend.advisory.end();
         self.gateway.leave(&self.backend);

@@ -130,6 +130,12 @@ impl Session {
     pub(super) fn open_transaction(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.ensure_open(explicit, &self.settings, &self.gateway, &self.backend)
     }
+
+    /// Short for [`TransactionAccess::ensure_open`].
+    pub(super) fn ensure_open_transaction(&mut self) -> SqlResult<&mut OpenTransaction> {
+        let is_explicit = false;
+        self.open_transaction(is_explicit)
+    }
 }
 
 impl TransactionAccess<'_> {

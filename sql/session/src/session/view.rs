@@ -57,6 +57,8 @@ impl SessionView<'_> {
         let actor = self.settings.session_roles();
         let user = catalog.roles().name_of(actor.user);
 
+        // Keep the schemas that exist and that the user may use. `pg_temp` and `pg_catalog` are not listed; only their
+        // positions in the path are noted.
         let mut path = Vec::new();
         let mut temporary_at = 0;
         let mut builtins_at = None;
@@ -141,12 +143,14 @@ impl SessionView<'_> {
         let generation = self.settings.generation;
         let start = values::to_epoch(self.now_us());
 
+        // The cache entry that `Self::snapshot` has just used is the first one.
         let mut views = self.name_resolution.views.lock();
         let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
         let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
 
+        // `generation` counts the changes of settings, so an entry of another generation is outdated.
         session_snapshot.take_if(|(cached_generation, _)| *cached_generation != generation);
         let (_, session_snapshot) =
             session_snapshot.get_or_insert_with(|| (generation, Arc::new(self.session_snapshot_in(catalog))));
@@ -162,6 +166,8 @@ impl SessionView<'_> {
         let path = self.settings.search_path();
         let session_key = (self.settings.session_roles(), self.name_resolution.has_temporary, older_version);
 
+        // Drop the views of other catalog versions. A hit moves to the front, so the least recently used view is
+        // evicted.
         let mut views = self.name_resolution.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
         let is_same = |cached: &CachedCatalogView| {
@@ -228,6 +234,7 @@ impl SessionView<'_> {
 
         let on_or_off = |is_on| if is_on { "on" } else { "off" };
         let values = [self.transaction.isolation(self.settings)?.name(), on_or_off(read_only), on_or_off(deferrable)];
+        // The modes live in the transaction, not in the settings, so write them into the copy.
         for (name, value) in TRANSACTION_MODE_SETTINGS.into_iter().zip(values) {
             if settings.show(name)? != value {
                 settings.set_unchecked(name, value.to_owned());

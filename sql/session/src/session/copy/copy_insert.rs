@@ -67,13 +67,15 @@ impl CopyInsert {
             skipped_rows: copy.layout.tolerance.map(|_| 0),
         };
 
-        let (_, has_defaults) = insert.analyze(view, false)?;
+        let has_rows = false;
+        let (_, has_defaults) = insert.analyze(view, has_rows)?;
         insert.has_defaults = insert.has_defaults.and(Some(has_defaults));
         Ok(insert)
     }
 
     /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
     pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
+        // Flags after the values mark the columns that take their default, which only the INSERT computes.
         let has_marker = row[self.columns.len()..].iter().any(|flag| matches!(flag, Datum::Bool(true)));
         let Some(condition) = self.compiled_condition.as_ref().filter(|_| !has_marker) else {
             self.accepted_rows += u64::from(self.condition.is_none());
@@ -123,9 +125,11 @@ impl CopyInsert {
 
     /// Runs the INSERT, and returns the number of rows that it has stored.
     pub fn run(self, session: &mut Session) -> SqlResult<u64> {
-        let mut query = self.analyze(&session.view(), true)?.0;
+        // Analyse again if the catalog changes during the wait for the table locks.
+        let has_rows = true;
+        let mut query = self.analyze(&session.view(), has_rows)?.0;
         while !session.transaction().lock_query(&query)? {
-            query = self.analyze(&session.view(), true)?.0;
+            query = self.analyze(&session.view(), has_rows)?.0;
         }
 
         let received_rows = self.rows.len() as u64 - self.skipped_rows.unwrap_or(0);

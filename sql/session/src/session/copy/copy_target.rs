@@ -35,6 +35,7 @@ pub(crate) fn copy_from_target_error(
     copy: &CopyStatement,
     snapshot: &CatalogSnapshot,
 ) -> SqlResult<Option<SqlError>> {
+    // An id that is not a table's belongs to a view.
     if snapshot.by_id(table.id).is_none() {
         let triggers = snapshot.shared().triggers(catalog::oids::view(table.id));
         if !triggers.iter().any(|trigger| trigger.has(Trigger::INSTEAD | Trigger::INSERT)) {
@@ -51,7 +52,8 @@ pub(crate) fn copy_from_target_error(
         return Ok(Some(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
     }
 
-    let open = access.open(false)?;
+    // FREEZE needs storage that the transaction has created since its last savepoint.
+    let open = access.ensure_open()?;
     let is_new = |pending: &Option<Arc<PendingDdl>>| {
         pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
     };

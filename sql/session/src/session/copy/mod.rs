@@ -229,6 +229,7 @@ impl CopyIn {
                 }
                 (InputLine::Rejected { error, notice }, sink) => {
                     access.outbox.add_notices(self.skipped.add(&error, notice)?);
+                    // A skipped line still uses up sequence values, as in PostgreSQL, so note where it was.
                     match sink {
                         CopyInSink::Insert(insert) => insert.push_skipped()?,
                         _ if self.sequence_columns.is_empty() => {}
@@ -242,6 +243,7 @@ impl CopyIn {
             }
         }
 
+        // Update `pg_stat_progress_copy`.
         match &self.sink {
             CopyInSink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
             _ => access.backend.progresses(row_count, 0),
@@ -263,11 +265,13 @@ impl CopyIn {
             let table = &self.target.table;
             let txn = access.txn().await?;
             let state = access.constraint_state(STATEMENT_TEXT)?;
+            // With many rows, check their foreign keys as one join instead of row by row.
             self.checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
             writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
         }
 
+        // A bulk load into an empty table writes to a copy of it under another key prefix.
         if let Some(LoadWriter::Files(files)) = &writer {
             self.target = files.target().clone();
         }
@@ -298,6 +302,7 @@ impl CopyIn {
         }
 
         self.count += rows.len() as u64;
+        // A table without a primary key is keyed by a hidden row id.
         if let Some(at) = self.target.table.row_id() {
             for row in rows.iter_mut() {
                 row[at] = Datum::Int8(access.gateway.row_ids().next().await?);
@@ -313,6 +318,7 @@ impl CopyIn {
 
         match &mut self.sink {
             CopyInSink::Bulk(writer) if is_line_by_line => {
+                // The writer checks each row anyway, and its error can name the current line, so the parser need not.
                 self.input.skip_checks();
                 writer.insert(&rows[0], 0, &self.settings).await.map_err(|error| match error.sqlstate {
                     SqlState::UNIQUE_VIOLATION => error,
@@ -387,6 +393,7 @@ impl Session {
                 (None, true) => running.source = self.begin_copy_from(copy, single).await?,
                 (None, false) => running.source = RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
                 (Some(url), from) => {
+                    // Privileges are checked in the cached catalog, so wait until its lease is valid.
                     self.catalog.held().await?;
                     parquet::check_url_privilege(&self.snapshot(), from)?;
                     let count = if from { self.import(copy, url, single).await } else { self.export(copy, url).await };
@@ -401,12 +408,13 @@ impl Session {
 
     /// Returns the portal for the rows of a COPY TO, not yet started, and the table that it names.
     async fn prepare_copy_query(&mut self, copy: &CopyStatement) -> SqlResult<(Portal, Option<Table>)> {
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
+        // Names are resolved in the cached catalog, so wait until its lease is valid.
         self.catalog.held().await?;
 
         let (text, table) = match &copy.what.table {
             None => (copy.what.query.clone(), None),
-            Some(table) => table_query(&self.snapshot(), table, &copy.what.columns)?,
+            Some(table) => copy_to_query_of_table(&self.snapshot(), table, &copy.what.columns)?,
         };
 
         let locate = |error| in_query(copy, error);
@@ -437,6 +445,7 @@ impl Session {
         Ok((query, table))
     }
 
+    /// Starts the query of a COPY TO STDOUT, and creates the writer for its format.
     async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
         let (mut query, table) = self.prepare_copy_query(copy).await?;
         let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
@@ -462,12 +471,13 @@ impl Session {
     /// Locks the table of a COPY FROM, chooses how to store its rows, and makes the session wait for the input.
     async fn begin_copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<RowSource> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
+        // Names are resolved in the cached catalog, so wait until its lease is valid.
         self.catalog.held().await?;
         let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;
 
-        let now_us = self.open_transaction(false)?.now_us;
+        let now_us = self.ensure_open_transaction()?.now_us;
         let target = Target::new(Arc::clone(&table));
         let settings = self.view().timed_settings();
 
@@ -485,7 +495,9 @@ impl Session {
         } else if needs_executor {
             CopyInSink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?))
         } else {
-            let writer = staging::begin_load(&mut self.transaction(), &table, false).await?;
+            // Whether there are enough rows for a bulk load into an existing table is not known yet.
+            let may_stage = false;
+            let writer = staging::begin_load(&mut self.transaction(), &table, may_stage).await?;
             writer.map_or(CopyInSink::Undecided, CopyInSink::Bulk)
         };
 
@@ -496,10 +508,12 @@ impl Session {
             snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
             Ok((*at, Sequence::clone(sequence), cast.clone()))
         };
+        // `drawn` lists the omitted columns whose default comes from a sequence.
         let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
 
         let space = &self.transaction.cumulative.spill;
         let mut checks = EventQueue::new(space);
+        // A bulk load checks its foreign keys as one join instead of row by row.
         if matches!(sink, CopyInSink::Bulk(_)) {
             checks = EventQueue::for_bulk_load(space);
             checks.join_parents(space, single);
@@ -617,7 +631,8 @@ async fn resolve_and_lock_target(
 ) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
     loop {
         let snapshot = access.snapshot();
-        let table = match (copied_table(&snapshot, named, true), snapshot.view(named.0.as_deref(), &named.1)) {
+        let is_copy_from = true;
+        let table = match (copied_table(&snapshot, named, is_copy_from), snapshot.view(named.0.as_deref(), &named.1)) {
             // The INSERT that stores the rows checks the privileges on a view, and locks it.
             (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
             (table, _) => table?.clone(),
@@ -632,6 +647,7 @@ async fn resolve_and_lock_target(
             );
         }
 
+        // Lock the table and those that its foreign keys reference. After a wait, the name may mean another table.
         if try_lock_copy_tables(access, &snapshot.reached_by_insert(table.id)).await? {
             return Ok((table, snapshot));
         }
@@ -653,6 +669,7 @@ fn with_line_context(error: SqlError, table: &Table, line: Option<u64>) -> SqlEr
     error.with_place(format!("COPY {}, line {line}", table.name))
 }
 
+/// Inserts `rows` through the transaction's write buffer, and locks their keys to detect duplicates.
 async fn write_to_buffer(access: &mut TransactionAccess<'_>, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
     let txn = access.txn().await?;
@@ -702,13 +719,14 @@ fn copied_table<'a>(
 }
 
 /// Builds the SELECT that implements `COPY table TO`. Also returns the table's descriptor; `None` for a system table.
-fn table_query(
+fn copy_to_query_of_table(
     snapshot: &Arc<CatalogSnapshot>,
     named: &(Option<String>, String),
     columns: &[String],
 ) -> SqlResult<(String, Option<Table>)> {
     let list = |names: Vec<&String>| names.into_iter().map(|name| quoted(name)).collect::<Vec<_>>().join(", ");
-    match copied_table(snapshot, named, false) {
+    let is_copy_from = false;
+    match copied_table(snapshot, named, is_copy_from) {
         Ok(table) => {
             let names = columns_of(table, columns)?.into_iter().map(|at| &table.columns[at].name).collect();
             let schema = quoted(&table.schema);

@@ -66,6 +66,7 @@ impl CopyIn {
         let targets = input.columns.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
         let targets = Vec::from_iter(targets);
 
+        // Convert each batch to lines of COPY's text format. Between chunks, notice a cancel request or a timeout.
         let batches = FileReader::open(file, &names, input.has_column_list)?;
         for batch in batches {
             for lines in copy_lines(&batch?, &targets) {
@@ -76,6 +77,7 @@ impl CopyIn {
         Ok(())
     }
 
+    /// Downloads and stores each Parquet file that `url` names, and then completes the COPY.
     async fn read_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
         let mut import = session.guard().run(Import::open(url)).await?;
         let space = session.spill_space();
@@ -119,6 +121,7 @@ impl Session {
             let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
             query.progress = PortalState::Running(Box::new(running));
             while let Some(Step::Rows(batch)) = self.advance_portal(&mut query, &mut None).await? {
+                // If the columnar engine has written the files itself, its batches only list them.
                 match batch.columns().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
                     Some(files) => export.adopt(files)?,
                     None => {

@@ -40,12 +40,12 @@ pub struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
     staging_copy: Table,
-    is_taken: bool,
+    is_adopted: bool,
 }
 
 impl Drop for StagedTable {
     fn drop(&mut self) {
-        if !self.is_taken {
+        if !self.is_adopted {
             self.gateway.collect(vec![self.staging_copy.storage_id]);
         }
     }
@@ -70,8 +70,10 @@ pub(crate) async fn begin_load(
         LoadWriter::Files(Box::new(writer.recording_in(&txn)))
     };
 
+    // A table that this transaction has created is invisible to others, so it is loaded in place. `fill` tells ROLLBACK
+    // TO that it was written.
     if let Some(pending) =
-        access.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage_id))
+        access.ensure_open()?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage_id))
     {
         Arc::make_mut(pending).fill(storage_id);
         // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
@@ -83,12 +85,12 @@ pub(crate) async fn begin_load(
         return Ok(None);
     }
     let staged = allocate_staging(&gateway, table).await?;
-    Ok(Some(writer(&access.open(false)?.staged.insert(staged).staging_copy)))
+    Ok(Some(writer(&access.ensure_open()?.staged.insert(staged).staging_copy)))
 }
 
 /// Makes the rows that the statement `sql` has loaded part of the open transaction, and runs their `checks`.
 pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut EventQueue, sql: &str) -> SqlResult<()> {
-    if let Some(staged) = access.open(false)?.staged.take() {
+    if let Some(staged) = access.ensure_open()?.staged.take() {
         adopt_staged_table(access, staged, sql).await?;
     }
 
@@ -111,20 +113,21 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
         let catalog = access.catalog.of(access.backend.database.id);
         let is_unchanged = catalog.by_id(table.id).is_some_and(|current| current.version == table.version);
         if is_unchanged && can_replace_storage(gateway.client(), &table).await? {
+            // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
             pending.fill(staged.staging_copy.storage_id);
 
             let txn = access.locking_txn().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
-                // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
+                // The noted rows have the copy's storage id, which a decoder ignores until it knows the table.
                 let tables = vec![Arc::clone(&staged.staging_copy)];
                 recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
             }
 
-            access.open(false)?.pending = Some(Arc::new(pending));
+            access.ensure_open()?.pending = Some(Arc::new(pending));
             access.name_resolution.schema_changes += 1;
-            staged.is_taken = true;
+            staged.is_adopted = true;
             return Ok(());
         }
     }
@@ -136,6 +139,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
     access.guard().run(insert_all(&txn, &staged.staging_copy, &table, &state, &settings)).await
 }
 
+/// Takes ACCESS EXCLUSIVE on `table` if that needs no wait. Returns whether it has the lock.
 async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
     let lock_request = TableLockRequest { wait: false, ..access.settings.lock_request("the end of a bulk load") };
     match access.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
@@ -146,15 +150,17 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
 
 /// Allocates a new key prefix for a bulk load into `table`.
 async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
-    let mut successor = foreign_key::next(table);
-    successor.reset_storage(gateway.new_ids(1).await?);
+    // The copy is the next version of the table's descriptor, with a storage id of its own.
+    let mut staging_copy = foreign_key::next(table);
+    staging_copy.reset_storage(gateway.new_ids(1).await?);
     // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
-    gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
-    table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
+    gateway.note_garbage(garbage::Garbage::Storage(staging_copy.storage_id)).await?;
+    // Column statistics are stored by storage id, so carry them over.
+    table::statistics::column::copy(gateway.client(), &[(table.storage_id, staging_copy.storage_id)]).await?;
     Ok(StagedTable {
         gateway: Arc::clone(gateway),
         table: Arc::clone(table),
-        staging_copy: Arc::new(successor),
-        is_taken: false,
+        staging_copy: Arc::new(staging_copy),
+        is_adopted: false,
     })
 }

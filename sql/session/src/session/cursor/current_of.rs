@@ -110,11 +110,14 @@ fn row_address<'c>(
 ) -> SqlResult<(&'c Table, Vec<u8>)> {
     let address =
         source.rows.address().ok_or_else(|| invalid_cursor_state_error(cursor, "is not positioned on a row"))?;
+    // The address is either the primary key of the cursor's only table, or a pair of table oid and storage key for each
+    // table.
     let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
         (Some(table), _) => (table_of(oid_of(table.id), catalog)?, storage_key(table, address)?),
         (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_of(*member, catalog)?, key.clone()),
         _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
     };
+    // The cursor's snapshot still sees this row, but it has been deleted since.
     if is_dead(&key) {
         return Err(concurrent_change());
     }
@@ -132,6 +135,7 @@ async fn lock_latest_version(
     locking: &RowLocking,
     mode: RowLockMode,
 ) -> SqlResult<Vec<u8>> {
+    // Describe the row as one that has moved to `key` at `since`, so that `follow_row` traces its later changes of key.
     let old = LockedRow { fate: RowStatus::Moved { key: key.clone(), at: since }, ..LockedRow::default() };
     let (new_key, row) = txn.follow_row(key.clone(), old, &locking.request(mode, OnLocked::Wait)).await?;
     match row.value {
@@ -172,6 +176,7 @@ impl SessionHost<'_> {
         let members = if *only { vec![target] } else { catalog.visible_descendants(target.id) };
         check_cursor_is_updatable(&members, name, statement, plan)?;
 
+        // An earlier WHERE CURRENT OF on this row may have found its newer key already.
         let (member, key) = row_address(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);
         let Some(txn) = self.scope.reader.map(|statement_reader| statement_reader.txn(member.storage_id)) else {

@@ -97,6 +97,7 @@ impl Session {
         cached_plan: &Cell<Option<Arc<StatementPlan>>>,
     ) -> SqlResult<()> {
         self.portals.check_new_name(&name)?;
+        // The cursor sees the tables as they are at OPEN, not at its first FETCH.
         running.pin_snapshot(self)?;
 
         let query = Arc::clone(&running.query);
@@ -136,6 +137,7 @@ impl Session {
         name: &str,
         work: impl FnOnce(&mut Session, &mut Portal) -> SqlResult<T>,
     ) -> SqlResult<T> {
+        // The portal is taken out while it runs, because `work` needs the whole session.
         let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor_error(name))?;
         if matches!(portal.progress, PortalState::New) {
             portal.is_paged = true;
@@ -153,6 +155,8 @@ impl Session {
     /// Runs a client's FETCH or MOVE. The rows of a FETCH are read later, as they are sent.
     pub(super) fn run_fetch(&mut self, fetch: &Fetch) -> SqlResult<RunningStatement> {
         self.with_portal(&fetch.name, |session, portal| {
+            // `left` is the number of rows to read, negative for backward. A portal outside of the executor moves only
+            // forward.
             let mut left = match (portal.query_rows(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
                     return Ok(RunningStatement::completed(format!("MOVE {}", source.run_move(session, motion)?)));
@@ -170,16 +174,17 @@ impl Session {
                 });
             }
 
+            // MOVE in a portal outside of the executor reads the rows and discards them.
             let mut count = 0;
             while left > 0 {
-                count += session.read_other_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
+                count += session.read_non_executor_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
             }
             Ok(RunningStatement::completed(format!("MOVE {count}")))
         })
     }
 
     /// Fetches the next rows of an extended-protocol portal that does not run in the executor, such as a key lookup.
-    fn read_other_portal(&mut self, portal: &mut Portal, left: &mut i64) -> SqlResult<Option<RowBatch>> {
+    fn read_non_executor_portal(&mut self, portal: &mut Portal, left: &mut i64) -> SqlResult<Option<RowBatch>> {
         let step = thread::block_on(self.advance_portal(portal, &mut Some(left.unsigned_abs())))??;
         let batch = if let Some(Step::Rows(batch)) = step { Some(batch) } else { None };
         *left = batch.as_ref().map_or(0, |batch| *left - batch.len() as i64);
@@ -190,7 +195,7 @@ impl Session {
     pub(super) fn advance_cursor(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
         let RowSource::Cursor { name, left } = &mut running.source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
-            let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
+            let Some(source) = portal.query_rows() else { return session.read_non_executor_portal(portal, left) };
             let mut buffer = RowBuffer::default();
             source.read_rows(session, left, &mut buffer)?;
             session.build_row_batch(&source.query, buffer, &running.shape, formats).map(Some)
@@ -215,6 +220,7 @@ impl Session {
                 return source.run_move(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
 
+            // Resuming the query for each single row is costly, so store a batch if nobody can tell.
             if matches!(motion, CursorMotion::By(1)) {
                 source.read_ahead(session)?;
             }
@@ -233,6 +239,7 @@ impl Session {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
+            // Resuming the query for each single row is costly, so store a batch if nobody can tell.
             if max_rows == 1 {
                 source.read_ahead(session)?;
             }
@@ -250,7 +257,7 @@ impl Session {
     /// created or rewritten.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let catalog = self.snapshot();
-        let pending = self.open_transaction(false)?.pending.clone();
+        let pending = self.ensure_open_transaction()?.pending.clone();
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
         let breaks_on_rollback =
             |portal: &Portal| portal.may_lock_ahead() || portal.has_unfinished_scan_of(unpublished, &catalog);

@@ -19,6 +19,8 @@ impl ExecutorRowSource {
     /// a row is raised when the cursor reaches it.
     pub(crate) fn read_ahead(&mut self, session: &mut Session) -> SqlResult<()> {
         let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
+        // Computing rows early must be unobservable: they may depend only on the parameters and the snapshot, and have
+        // no side effects.
         if rows.position() < UNBATCHED_ROWS
             || rows.position() != rows.count()
             || !*running.may_read_ahead.get_or_insert_with(|| query.statement().is_function_of_snapshot())
@@ -26,6 +28,7 @@ impl ExecutorRowSource {
             return Ok(());
         }
 
+        // The batch grows with the rows read so far, which bounds the work wasted if the function stops early.
         rows.discard_passed();
         let mut left = rows.position().min(BATCH_ROWS);
         let outcome = running.fetch_rows(session, |executor, _| {
@@ -33,11 +36,15 @@ impl ExecutorRowSource {
             rows.store(executor.row()).map(|()| left > 0)
         });
 
+        // An error that a row has caused waits until the cursor reaches that row. Others, such as a cancel, are raised
+        // now.
         match outcome {
             Err(error) if is_about_row(error.sqlstate.0) => running.deferred_error = Some(Box::new(error)),
             Err(error) => return Err(error),
             Ok(_) => {}
         }
+
+        // The stored rows are valid only if their tables' definitions were still current after the read.
         session.transaction.check_schema_current(&session.catalog)
     }
 }

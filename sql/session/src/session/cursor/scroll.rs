@@ -62,6 +62,8 @@ impl CursorRows {
         let may_scroll = || !statement.locks_rows() && (runs_backward || statement.may_scroll_by_another_plan());
         let mut rows = CursorRows::new(scroll.or_else(|| (!may_scroll()).then_some(false)), space);
 
+        // Going back over stored rows would skip the volatile calls that PostgreSQL repeats. `recall_functions` lets
+        // the plan look up its functions' volatility.
         if runs_backward && rows.is_scrollable() && !plan.root.is_repeatable {
             statement.recall_functions();
             rows.repeats_volatile_calls = plan.root.repeats_volatile_calls();
@@ -140,6 +142,8 @@ impl CursorRows {
     pub fn discard_passed(&mut self) {
         debug_assert!(self.position >= self.count(), "the cursor has reached its last stored row");
 
+        // A cursor without SCROLL or NO SCROLL keeps two generations of rows, and drops the older when the newer is
+        // full.
         if !self.is_scrollable() {
             self.discarded_count = self.count();
             self.newer_bytes = 0;

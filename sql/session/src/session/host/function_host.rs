@@ -51,6 +51,8 @@ impl SessionHost<'_> {
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
     pub(crate) fn with_session<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        // `work` may have effects that a speculative run cannot undo. It may also learn of other sessions' commits, so
+        // reads before and after it must not share a snapshot.
         self.forbid_speculation()?;
         note_observation();
         let result = self.with_session_read(work);
@@ -80,6 +82,7 @@ impl SessionHost<'_> {
         txn.map_or(Ok(()), kv::Txn::forbid_speculation).map_err(|error| outside(SqlError::from(error)))
     }
 
+    /// Resolves a sequence, and checks the user's privileges for `sequence_use`.
     fn usable_sequence(&self, schema: &str, name: &str, sequence_use: SequenceUse<'_>) -> pg::Result<Sequence> {
         note_observation();
         let catalog = self.function_catalog();
@@ -127,6 +130,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn value_settings(&self) -> Option<ValueSettings> {
+        // The settings of the statement's start still hold unless a function has used the session.
         if !self.call_state.has_reentered_session.get() {
             return None;
         }
@@ -151,6 +155,7 @@ impl pg::Host for SessionHost<'_> {
         let catalog = self.function_catalog();
         let dropped_error =
             || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
+        // `definer` is the oid of a SECURITY DEFINER function, which runs as its owner.
         let function = definer.map(|oid| catalog.securable(oid).ok_or_else(dropped_error)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);
         self.with_session(|session| session.settings_editor().enter_frame(settings, user).map(drop))
@@ -190,6 +195,7 @@ impl pg::Host for SessionHost<'_> {
             checked_sequences.swap_remove(index);
         }
 
+        // The privilege check needs the tables that the query writes, since the sequence may belong to one of them.
         let write_locks =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
         let sequence =
@@ -222,6 +228,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
+        // No rollback undoes `setval`, so the statement may neither run speculatively nor be retried.
         self.forbid_speculation()?;
         self.session.borrow_mut().transaction.note_irreversible_effect();
         let sequence = self.usable_sequence(schema, sequence, SequenceUse::Set)?;
@@ -250,6 +257,7 @@ impl pg::Host for SessionHost<'_> {
             return Ok(());
         }
 
+        // Fail now if the client's encoding cannot represent the notice.
         let texts = [Some(notice.message()), notice.detail(), notice.hint()];
         for text in texts.into_iter().flatten() {
             encoding.encode(text.as_bytes())?;
@@ -279,6 +287,7 @@ impl pg::Host for SessionHost<'_> {
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
 
+        // Functions that need only the catalog come first. The others run in the session.
         let call = |session: &mut Session| self.guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,

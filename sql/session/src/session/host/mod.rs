@@ -103,6 +103,8 @@ impl Session {
 
 impl Backend for SessionHost<'_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        // A write may wait for a lock and so learn of other sessions' commits. Later reads of its functions then need a
+        // new snapshot.
         if !self.scope.query.is_some_and(is_read_only_query) {
             note_observation();
         }
@@ -114,6 +116,7 @@ impl Backend for SessionHost<'_> {
     }
 
     fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+        // System tables show other sessions' state, so later reads of the statement's functions need a new snapshot.
         note_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
@@ -129,6 +132,7 @@ impl Backend for SessionHost<'_> {
             snapshot = session.transaction.routines.introspection_catalog(snapshot);
         }
 
+        // A few tables span databases. They get this session's catalog first, and then those of the other databases.
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
             Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))

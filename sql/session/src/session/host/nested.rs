@@ -66,6 +66,7 @@ impl SessionHost<'_> {
         self.nested_plans(nested).map(|plans| &plans.query)
     }
 
+    /// Returns what the session keeps for a function's statement, and creates it at the first use.
     fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedPlans> {
         if nested.plans.get().is_none() {
             let query =
@@ -95,7 +96,13 @@ impl SessionHost<'_> {
     }
 
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
-    fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+    fn with_session_for_query<T>(
+        &self,
+        query: &CachedQuery,
+        work: impl FnOnce(&mut Session) -> SqlResult<T>,
+    ) -> pg::Result<T> {
+        // A speculative run cannot undo a nested statement. A write may also learn of other sessions' commits, so reads
+        // before and after it must not share a snapshot.
         self.forbid_speculation()?;
         let observe = || {
             if !is_read_only_query(query) {
@@ -117,10 +124,10 @@ impl SessionHost<'_> {
     }
 
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
-    fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+    fn with_session_for_cursor<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let query = self.session.borrow().portals.cursor_query(name).map_err(outside)?;
         self.session.borrow_mut().note_portal_use(name);
-        self.query_request(&query, work)
+        self.with_session_for_query(&query, work)
     }
 }
 
@@ -142,7 +149,7 @@ impl StatementHost for SessionHost<'_> {
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        self.query_request(query, |session| session.transaction().lock_query(query))
+        self.with_session_for_query(query, |session| session.transaction().lock_query(query))
     }
 
     fn execute(
@@ -156,7 +163,7 @@ impl StatementHost for SessionHost<'_> {
         let query = self.cached_query(statement)?;
         let mut rows = 0;
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
-        self.query_request(query, |session| {
+        self.with_session_for_query(query, |session| {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
             // checks of earlier INSERTs first.
             if self.scope.may_commit && calls_procedure(query.statement()) {
@@ -169,6 +176,7 @@ impl StatementHost for SessionHost<'_> {
                 ..self.nested_options(session, statement, scope)?
             };
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
+            // After many INSERTs, their uniqueness checks are collected and run as one batch.
             running.executor.state.writes.may_carry_keys = self.may_postpone_checks(query);
             running.fetch_rows(session, |executor, _| {
                 sink(executor.row().cloned().collect())?;
@@ -190,9 +198,10 @@ impl StatementHost for SessionHost<'_> {
         let query = self.cached_query(statement)?;
         // A query that locks rows must fetch them one at a time, so that it locks none that the caller never reads.
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
-        self.query_request(query, |session| {
+        self.with_session_for_query(query, |session| {
             let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query, parameters.to_vec(), options)?;
+            // The query is resumed later, but must see the tables as they are now.
             if !query.locks.is_empty() {
                 running.pin_snapshot(session)?;
             }
@@ -207,6 +216,7 @@ impl StatementHost for SessionHost<'_> {
             let mut row = None;
             let is_exhausted = running.fetch_rows(session, |executor, _| {
                 row = Some(executor.row().cloned().collect());
+                // Stop after one row.
                 Ok(false)
             })?;
             if is_exhausted {
@@ -264,6 +274,7 @@ impl StatementHost for SessionHost<'_> {
         self.with_session(|session| {
             self.run_postponed_checks()?;
             thread::block_on(Box::pin(session.end_in_procedure(commit, chain)))??;
+            // The next transaction needs a valid lease on the catalog.
             self.guard.block_on(session.catalog.held())?.map(drop)
         })
     }
@@ -282,7 +293,7 @@ impl StatementHost for SessionHost<'_> {
         scroll: Option<bool>,
     ) -> pg::Result<()> {
         let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
-        self.query_request(query, |session| {
+        self.with_session_for_query(query, |session| {
             // A cursor that locks rows locks only those that are fetched.
             let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
             let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
@@ -293,12 +304,16 @@ impl StatementHost for SessionHost<'_> {
 
     fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
         let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
-        self.query_request(query, |session| {
+        self.with_session_for_query(query, |session| {
             let options = self.nested_options(session, statement, scope)?;
             let running = session.start_query(query, parameters.to_vec(), options)?;
             let name = session.portals.new_cursor_name(&mut session.transaction.routines.unnamed_cursors);
-            session.open_cursor(name.clone(), running, Some(false), portal_plan)?;
-            session.portals.pin_cursor(&name, true);
+
+            // The loop's cursor only moves forward, and its body must not close it.
+            let scroll = Some(false);
+            let is_pinned = true;
+            session.open_cursor(name.clone(), running, scroll, portal_plan)?;
+            session.portals.pin_cursor(&name, is_pinned);
             Ok(name)
         })
     }
@@ -316,7 +331,7 @@ impl StatementHost for SessionHost<'_> {
         if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_row(name, &mut values)? {
             return Ok(RowBatch { values, count: 1 });
         }
-        self.cursor_request(name, |session| session.fetch_cursor(name, motion, keep_rows))
+        self.with_session_for_cursor(name, |session| session.fetch_cursor(name, motion, keep_rows))
     }
 
     fn read_cursor(&self, name: &str, max_rows: u64, rows: &mut RowBatch) -> pg::Result<bool> {
@@ -324,7 +339,7 @@ impl StatementHost for SessionHost<'_> {
             rows.count = 1;
             return Ok(true);
         }
-        self.cursor_request(name, |session| session.read_cursor(name, max_rows, rows))
+        self.with_session_for_cursor(name, |session| session.read_cursor(name, max_rows, rows))
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {

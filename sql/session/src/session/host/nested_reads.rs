@@ -53,7 +53,8 @@ struct SharedSnapshot {
 #[derive(Default)]
 pub struct NestedReads {
     shared_snapshot: RefCell<Option<Box<SharedSnapshot>>>,
-    barrier: RefCell<Option<ReadBarrier>>,
+    /// Lets this node's replicas answer the functions' reads; see [`kv::Txn::share_barrier`].
+    shared_read_barrier: RefCell<Option<ReadBarrier>>,
 }
 
 impl SessionHost<'_> {
@@ -64,6 +65,7 @@ impl SessionHost<'_> {
         query: &CachedQuery,
         scope: &CallScope,
     ) -> SqlResult<Option<Reader>> {
+        // `within` makes the reader see the enclosing statements' writes to tables that this transaction has created.
         let reader = match scope.snapshot() {
             SnapshotChoice::Fresh if is_read_only_query(query) => {
                 Some(self.recent_reader(session)?.within(&session.transaction.fills).as_statement())
@@ -79,8 +81,10 @@ impl SessionHost<'_> {
             }
         };
 
-        Ok(reader
-            .map(|reader| reader.sharing_barrier(&mut self.reads.barrier.borrow_mut(), session.snapshot().version)))
+        // With a shared read barrier, this node's replicas can answer consecutive reads without a round trip each.
+        Ok(reader.map(|reader| {
+            reader.sharing_barrier(&mut self.reads.shared_read_barrier.borrow_mut(), session.snapshot().version)
+        }))
     }
 
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
@@ -89,6 +93,8 @@ impl SessionHost<'_> {
         let catalog = session.snapshot();
         let table_locks = session.transaction.fence.place();
 
+        // The snapshot is still good if the session has since observed nothing of others, locked no table and kept its
+        // catalog.
         if let Some(shared) = &*self.reads.shared_snapshot.borrow()
             && now < shared.expires
             && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)

@@ -41,7 +41,7 @@ const MAX_CACHED_FK_ACTIONS: usize = 64;
 
 thread_local! {
     /// The session's cache of analysed foreign key actions (such as the DELETE of ON DELETE CASCADE), newest first.
-    static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
+    static CACHED_FK_ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
 }
 
 /// Tracks the INSERTs that are run by the functions of one statement, in order to batch their uniqueness checks.
@@ -83,8 +83,11 @@ impl WriteBackend for SessionHost<'_> {
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
         let mut session = self.session.borrow_mut();
         let sql = self.scope.query.map_or("", |query| query.text());
+
+        // Try without waiting first, which spares blocking the thread.
+        let reads_past = false;
         if !tables.is_empty()
-            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), false, &session.catalog)?
+            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), reads_past, &session.catalog)?
                 != FenceOutcome::Yes
         {
             thread::block_on(Box::pin(session.transaction().lock_more_tables(tables, sql)))??;
@@ -110,8 +113,10 @@ impl WriteBackend for SessionHost<'_> {
     }
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
+        // The action reads the newest rows, so later reads of the statement's functions need a new snapshot.
         super::nested_reads::note_observation();
         let mut session = self.session.borrow_mut();
+        // The action runs as the owner of the child table.
         let depth = session.settings.frame_depth();
         session.settings_editor().enter_frame(&[], Some(statement.owner))?;
 
@@ -141,6 +146,7 @@ impl WriteBackend for SessionHost<'_> {
             return trigger();
         }
 
+        // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
         let depth = self.with_session(|session| session.settings_editor().enter_frame(&[], Some(role)))?;
         let result = trigger();
         self.with_session(|session| {
@@ -177,7 +183,7 @@ fn prepare_fk_action(
 
     loop {
         if let Some(cached) =
-            ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
+            CACHED_FK_ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
             && access.lock_query(&cached)?
         {
             return Ok(vec![cached]);
@@ -207,7 +213,7 @@ fn prepare_fk_action(
 
         let statement = analyze(&session_snapshot)?.into_single()?;
         let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
-        ACTIONS.with_borrow_mut(|actions| {
+        CACHED_FK_ACTIONS.with_borrow_mut(|actions| {
             actions.retain(|cached| !is_same_action(cached));
             actions.truncate(MAX_CACHED_FK_ACTIONS - 1);
             actions.insert(0, Arc::clone(&query));

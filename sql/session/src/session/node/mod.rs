@@ -24,12 +24,12 @@ pub struct SqlNode {
 // `SqlNode`, which takes seconds each time.
 #[expect(unsafe_code)]
 const _: () = {
-    fn _check_fields(value: SqlNode) -> impl Send + Sync {
+    fn _assert_fields_are_send_and_sync(value: SqlNode) -> impl Send + Sync {
         let SqlNode { gateway, planner, publisher_connector } = value;
         (gateway, planner, publisher_connector)
     }
 
-    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send` and `Sync`.
+    // SAFETY: `_assert_fields_are_send_and_sync` compiles only if it names every field, and each is `Send` and `Sync`.
     unsafe impl Send for SqlNode {}
     unsafe impl Sync for SqlNode {}
 };
@@ -74,6 +74,7 @@ impl SqlNode {
 /// The node's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
 async fn maintenance_loop(node: Weak<SqlNode>) {
+    // The state that one sweep of garbage passes on to the next.
     let mut postponed = None;
     while let Some(live_node) = node.upgrade() {
         if let Err(error) = live_node.drop_orphaned_temp().await {
@@ -89,6 +90,7 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         if let Err(error) = live_node.gateway.reconcile_placement().await {
             tracing::warn!(%error, "PD may lack the newest placement rules");
         }
+        // Listing the live prepared transactions also deletes the records of those that have ended.
         if let Ok(transactions) = live_node.gateway.prepared()
             && let Err(error) = transactions.live(&|_: &PreparedRecord| true).await
         {

@@ -22,9 +22,9 @@ use crate::session::{
 
 /// Maximum number of protocol responses held back so that a multi-statement Query can be retried. More would delay the
 /// client too much.
-const MAX_STEPS: usize = 1000;
+const MAX_BUFFERED_STEPS: usize = 1000;
 /// Maximum number of result rows that are buffered, unsent, so that a multi-statement Query can be retried.
-const MAX_ROWS: usize = 10_000;
+const MAX_BUFFERED_ROWS: usize = 10_000;
 
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub struct Batch {
@@ -71,12 +71,13 @@ impl Batch {
         }))
     }
 
+    /// Holds a response back. A full buffer ends the stage in which a retry is possible.
     fn buffer(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
             self.buffered_rows += batch.len();
         }
         self.buffered_steps.push_back(step);
-        if self.buffered_steps.len() >= MAX_STEPS || self.buffered_rows >= MAX_ROWS {
+        if self.buffered_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_rows >= MAX_BUFFERED_ROWS {
             self.stage = BatchStage::Sending;
         }
     }

@@ -94,6 +94,7 @@ impl Session {
         Ok(())
     }
 
+    /// Creates the portal of a Bind message: checks the numbers of values and formats, and decodes the parameters.
     fn new_portal(
         &mut self,
         statement: &str,
@@ -131,6 +132,7 @@ impl Session {
             ));
         }
 
+        // A parameter such as `'now'` means the transaction's start time.
         self.settings.format.now_us = self.view().now_us();
         let mut values = Vec::with_capacity(params.len());
         for (index, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
@@ -142,6 +144,7 @@ impl Session {
                 param.map(|bytes| copy_format::recode::parameter(bytes, *pg_type, format, self.client_encoding()));
             values.push(match (param.transpose()?, format) {
                 (None, _) => Datum::Null,
+                // The text of `regclass` and the like is an object's name, which only the catalog can resolve.
                 (Some(bytes), Format::Text) if pg_type.is_named() => {
                     self.view().resolve_object_name(text::checked_text(&bytes)?.as_str(), *pg_type)?
                 }
@@ -202,6 +205,7 @@ impl Session {
                 Err(error) => return Err(self.fail_portal(name, portal, error)),
             }
         } else {
+            // The command tag of a resumed portal counts only the rows of this Execute.
             portal.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let PortalState::Running(running) = &mut portal.progress {
@@ -219,6 +223,7 @@ impl Session {
 
     /// Returns the next response to an Execute of the portal `name`. `left` is the remaining row limit.
     pub(crate) async fn next_portal_step(&mut self, name: String, mut left: Option<u64>) -> SqlResult<Option<Step>> {
+        // A COPY FROM that has just started first asks the client for its data.
         if let Some(copy) = &mut self.copy_in
             && let Some(step) = copy.take_copy_response()
         {
@@ -265,6 +270,7 @@ impl Session {
         {
             running.source = RowSource::Nothing;
             running.tag = CommandTag::Fixed(tag);
+            // `copy_done` has already committed, if that was due.
             running.is_autocommit = false;
         }
     }

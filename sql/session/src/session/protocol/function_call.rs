@@ -43,6 +43,7 @@ impl Session {
         })
     }
 
+    /// Runs the call as `SELECT function($1, …)` through Parse, Bind and Execute, and returns its encoded value.
     async fn run_function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
         let FunctionCall { function, formats, arguments, result_format } = call;
         let (name, types) = match pg::catalog::builtin::function(function).filter(|_| function < pg::oids::FIRST_USER) {
@@ -68,7 +69,9 @@ impl Session {
         self.parse(RESERVED_STATEMENT_NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(&name)), &types)
             .await?;
         self.bind(RESERVED_STATEMENT_NAME, RESERVED_STATEMENT_NAME, &formats, arguments, &[result_format]).await?;
-        self.execute(RESERVED_STATEMENT_NAME, 0, true).await?;
+        let no_row_limit = 0;
+        let is_last_before_sync = true;
+        self.execute(RESERVED_STATEMENT_NAME, no_row_limit, is_last_before_sync).await?;
 
         let mut row = BytesMut::new();
         while let Some(step) = self.next().await? {

@@ -80,6 +80,7 @@ impl Portals {
         for portal in self.0.values_mut() {
             if portal.hold == HoldState::Declared && !matches!(portal.progress, PortalState::Failed) {
                 portal.hold = HoldState::Stored;
+                // The cursor now belongs to no savepoint, and WHERE CURRENT OF can no longer use its scan.
                 portal.savepoints = 0;
                 if let Some(source) = portal.query_rows() {
                     source.rows.hold();

@@ -54,6 +54,7 @@ impl Preparer<'_> {
         let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
         self.report_notices(&prepared, 0);
 
+        // Offer the plan to the node's cache, for other sessions that parse the same text.
         if let Some(analysis) = &prepared.analysis {
             let scope = self.access.settings.cache_scope(&analysis.catalog);
             self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
@@ -107,6 +108,7 @@ impl Preparer<'_> {
         classified: ClassifiedStatement,
         declared: Vec<PgType>,
     ) -> SqlResult<PreparedStatement> {
+        // Names must resolve in the newest committed catalog, with the transaction's own DDL on top.
         self.access.rebase();
         let utility = match classified {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
@@ -118,6 +120,7 @@ impl Preparer<'_> {
         Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
     }
 
+    /// Plans a parsed command against the session's catalog. `declared` are the parameter types that the client has given.
     pub(crate) fn prepare_command(
         &mut self,
         sql: String,

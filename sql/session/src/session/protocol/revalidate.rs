@@ -44,6 +44,7 @@ fn with_renamed_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) 
         return None;
     }
 
+    // Analyse the text under the old catalog, where its labels exist, and print it with the names of the new one.
     let before = before.shared();
     let catalog = catalog.shared();
     let parameters =
@@ -77,7 +78,7 @@ impl Preparer<'_> {
             return Ok(());
         }
         if portal.prepared.unparsed {
-            return self.replan_by_shape(portal, snapshot);
+            return self.replan_unparsed_statement(portal, snapshot);
         }
 
         let snapshot = portal_catalog(portal, snapshot);
@@ -133,7 +134,7 @@ impl Preparer<'_> {
     }
 
     /// Replans a simple-protocol statement that was found in the cache by its text without literals.
-    fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn replan_unparsed_statement(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let sql = &portal.prepared.sql;
         let options = PlanOptions { declared: &[], session_snapshot: &self.access.view().session_snapshot() };
         portal.plan = Arc::new(self.node.planner.plan(sql, &parse_one(sql)?, snapshot, options)?);
@@ -159,6 +160,8 @@ impl Preparer<'_> {
             Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(current_session.clone()) })
         });
 
+        // While the first analysis holds, an object that has appeared earlier on the search path must not shadow one
+        // that the statement uses.
         let version = snapshot.plan_version();
         let catalog = snapshot.without_later_namesakes(&analysis.catalog, &dependencies).map_or(snapshot, Arc::new);
         let session_snapshot =
@@ -191,6 +194,7 @@ impl Preparer<'_> {
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
 
+        // A materialized view that was created WITH NO DATA cannot be read.
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;

@@ -73,8 +73,10 @@ impl Session {
     /// remaining statements are skipped.
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
+        // As in PostgreSQL, a Query message closes the unnamed portal.
         self.portals.remove("");
 
+        // A text that matches a cached plan needs no parsing.
         if let Some(portal) = self.preparer().cached_portal(sql) {
             let queue = Queue {
                 unstarted: VecDeque::new(),
@@ -113,6 +115,7 @@ impl Session {
         }
 
         loop {
+            // A COPY FROM that has just started first asks the client for its data.
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.take_copy_response()
             {
@@ -147,6 +150,7 @@ impl Session {
                 continue;
             }
 
+            // A statement's RowDescription precedes its rows.
             if !queue.is_described {
                 queue.is_described = true;
                 if let Some(fields) = portal.fields() {
@@ -199,6 +203,7 @@ impl Session {
         };
         self.preparer().report_notices(&prepared, char_offset);
 
+        // Offer the plan to the node's cache, so that later messages that differ only in literals skip parsing.
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let sql = trim_statement(&prepared.sql);
             let planner = &self.node.planner;
@@ -234,6 +239,7 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
         let char_offset = u32::try_from(characters).unwrap_or(0);
 
         let classified = utility::classify(text, &backend.database.name).map_err(|error| {
+            // The parser has not seen the semicolon, so an error at the end of the input must name it instead.
             let has_semicolon = sql[begin + text.len()..].starts_with(';');
             let error = if has_semicolon { error.before_semicolon(text) } else { error };
             error.shifted(char_offset)
@@ -241,6 +247,7 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
         unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, char_offset });
     }
 
+    // An empty message is answered with EmptyQueryResponse.
     if unstarted.is_empty() {
         unstarted.push_back(SimpleStatement {
             sql: String::new(),

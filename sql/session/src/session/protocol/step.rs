@@ -173,6 +173,8 @@ impl RowBatch {
         out.put_i16(width as i16);
 
         let mut scratch = String::new();
+        // Rows that are still in their storage encoding are decoded once per row, and their text is copied without a
+        // datum.
         let stored = if let RowData::Stored(rows) = &self.data { rows.values(row)? } else { Vec::new() };
         for column in 0..width {
             let format = match formats {
@@ -221,6 +223,7 @@ impl RowBatch {
         true
     }
 
+    /// Appends one cell of a DataRow: its length, or -1 for NULL, and its bytes. `scratch` is a reusable buffer.
     fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
         let column_type = self.shape.types[column];
         match (datum, format) {

@@ -41,15 +41,17 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            self.open_transaction(false)?;
-            self.transaction().admit_write("CREATE TABLE AS", false)?;
+            self.ensure_open_transaction()?;
+            let is_temporary = false;
+            self.transaction().admit_write("CREATE TABLE AS", is_temporary)?;
 
             let is_execute = is_from_execute(create)?;
             let outcome = if is_execute && self.skip_if_exists(&create.table)? {
                 CreateAsOutcome::Nothing
             } else {
                 let (create, types, params) = self.resolve_execute(create, types, params).await?;
-                self.create_and_fill_table(&create, &types, &params, false).await?
+                let is_view = false;
+                self.create_and_fill_table(&create, &types, &params, is_view).await?
             };
             if single {
                 self.commit().await?;
@@ -96,6 +98,7 @@ impl Session {
         if !exists {
             return Ok(false);
         }
+        // The answer comes from the cached catalog alone, so make sure that it is still current.
         self.transaction.check_schema_current(&self.catalog)?;
 
         let message = format!("relation \"{}\" already exists", name.name);
@@ -152,6 +155,7 @@ impl Session {
         self.run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
         let is_created = self.outbox.notice_count() == notice_count;
+        // Logical decoding must not see rows under a scratch name, nor those of a materialized view.
         if is_created && (is_view || may_hide) {
             Box::pin(self.transaction().postpone_recording(&name)).await?;
         }
@@ -175,6 +179,7 @@ impl Session {
             self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
 
+        // The table was filled under a scratch name. Logical decoding gets its rows only after the rename.
         if name.name != *final_name {
             let table = self.snapshot().relation(&name)?.id;
             let actions = vec![AlterAction::Rename(final_name.clone())];
@@ -225,6 +230,7 @@ pub(crate) fn allow_owner_to_fill(
         return Ok(None);
     }
 
+    // Without an ACL, the owner has all privileges.
     set_protection(access, Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
     Ok(Some((table, protection)))
 }
@@ -235,7 +241,7 @@ pub(crate) fn set_protection(
     change: Option<(Securable, Protection)>,
 ) -> SqlResult<()> {
     if let Some((table, protection)) = change
-        && let Some(pending) = &mut access.open(false)?.pending
+        && let Some(pending) = &mut access.ensure_open()?.pending
     {
         Arc::make_mut(pending).protect(&table, protection);
         access.name_resolution.schema_changes += 1;

@@ -46,7 +46,8 @@ fn analyze_arguments(
         let to = pg_type.oid();
         let position = value.place();
 
-        let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
+        let no_typmod = -1;
+        let Some(value) = analyzer.coerce(value, to, no_typmod, Coercion::Assignment, None).map_err(located)? else {
             let number = targets.len() + 1;
             let from = analyzer.type_text(from);
             let to = analyzer.type_text(to);
@@ -98,6 +99,8 @@ impl Session {
 
     /// Computes the arguments in the executor, within the transaction that will run the prepared statement.
     async fn eval_arguments(&mut self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Vec<Datum>> {
+        // The executor runs only on the session's dedicated thread. Analyse again if the catalog changes during a lock
+        // wait.
         thread::enter().await?;
         let query = loop {
             let catalog = self.snapshot();
@@ -113,6 +116,7 @@ impl Session {
             for (value, pg_type) in executor.row().zip(types) {
                 datums.push(values::datum(value.clone(), pg_type.plain())?);
             }
+            // There is only one row, so ask for no more.
             Ok(false)
         })?;
         Ok(datums)
@@ -156,6 +160,7 @@ impl Session {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
 
+        // The prepared statement runs in a portal of its own, which delivers its result as `outer` would.
         let formats = outer.formats.clone();
         let is_paged = outer.is_paged;
         let rule_rows = outer.rule_rows.clone();

@@ -78,7 +78,8 @@ impl Session {
 
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = without_key_plan(&explain.inner.command);
-        self.explain_rows(&explain, &[], &[], false).await
+        let commits = false;
+        self.explain_rows(&explain, &[], &[], commits).await
     }
 
     /// Returns the output of an EXPLAIN. With `commits` it commits first, so that the commit's round trips count.
@@ -90,8 +91,10 @@ impl Session {
         commits: bool,
     ) -> SqlResult<Vec<String>> {
         let mark = PathMark::now();
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
 
+        // The explained statement installs its own counter of round trips. Restore that of an enclosing EXPLAIN
+        // afterwards.
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
@@ -192,19 +195,22 @@ impl Session {
         }
         let options = Options { analyze: create.with_data, ..explain.options };
 
+        // The owner's privileges may have been revoked by default privileges, so grant them for the INSERT only.
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let queries = self.explain_inner_statement(&inner, &types, &params, options).await?;
         set_protection(&mut self.transaction(), saved_protection)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 
+    /// Locks and plans a portal's statement, and explains each of its queries. Planning has begun at `start_time`.
     async fn explain_portal(
         &mut self,
         mut portal: Portal,
         options: Options,
         start_time: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
-        let mut first_plan = self.lock_and_plan(&mut portal, false).await?.plan;
+        let is_autocommit = false;
+        let mut first_plan = self.lock_and_plan(&mut portal, is_autocommit).await?.plan;
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
@@ -216,6 +222,7 @@ impl Session {
                     self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
+                // Rules can make several queries of one statement. Only the first has been planned yet.
                 let reports = statement
                     .queries
                     .iter()
@@ -239,6 +246,7 @@ impl Session {
         Ok(reports.into_iter().map(with_summary).collect())
     }
 
+    /// Explains one query of the executor, by `plan` if it has one. With ANALYZE, first runs it and discards its rows.
     fn explain_query(
         &mut self,
         query: &Arc<CachedQuery>,
@@ -269,6 +277,7 @@ impl Session {
 
         let gateway = Arc::clone(&self.gateway);
         let plan = Arc::clone(executor.plan());
+        // Add up the round trips of all plan nodes, including the operators of the columnar engine.
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);
         for node in &executor.state.instrumentation {
             trips.include(&node.round_trips);
@@ -292,6 +301,7 @@ impl Session {
         Ok(ExplainedQuery { plan, time, trips })
     }
 
+    /// Explains a key plan (direct key accesses). With ANALYZE, also runs it and discards its rows.
     async fn explain_key_plan(
         &mut self,
         key_plan: &KeyPlan,
@@ -319,6 +329,7 @@ impl Session {
             }
         };
 
+        // The row count is the last word of the command tag.
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
         let time = time_since(&self.gateway, start_time);
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });

@@ -100,6 +100,7 @@ struct SessionPlanMaker<'a> {
 impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
         let SessionPlanMaker { query, settings, read_ts, has_dead_rows, .. } = *self;
+        // A generic plan has no parameter values. It uses those of this execution for its estimates.
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
         let statement = query.statement();
@@ -151,6 +152,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
                 for table in &plan.scanned {
                     table.check_populated()?;
                 }
+                // Remember the versions of the statistics, so that the cache can tell when the plan is outdated.
                 plan.statistics = versions.into_inner();
                 // A plan for which a user's function has run may depend on this session's state.
                 plan.is_private = pg::user_function_calls() != calls_before;
@@ -162,6 +164,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
     }
 
     fn statistics_version(&self, table: &Table) -> u64 {
+        // 0 stands for a table without statistics. `u64::MAX`, for statistics that are not cached, matches no plan.
         self.session
             .gateway
             .statistics()
@@ -223,6 +226,8 @@ impl Session {
                 return Ok(plan);
             }
 
+            // The catalog has changed. The analysed statement can be kept only if the scanned tables have the same
+            // columns.
             let catalog = self.snapshot();
             let is_changed =
                 |table: &Table| catalog.by_id(table.id).is_none_or(|current| current.columns != table.columns);
@@ -251,6 +256,7 @@ impl Session {
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
 
+        // `filling` is a separate KV transaction for writes to the tables that this transaction has created.
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {
                 Some(reader) => (reader, None),
@@ -269,6 +275,7 @@ impl Session {
                 Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
             }
 
+            // Tables that were rewritten after the snapshot must be read from their old storage.
             let mut access = self.transaction();
             access.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
             access.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
@@ -333,6 +340,8 @@ impl RunningQuery {
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
         let RunningQuery { query, executor, reader, new_tables: fills, scope, may_commit, .. } = self;
+        // Statements that the query's functions run must see its writes to new tables (`fills`), so put those into the
+        // session meanwhile.
         let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));
         session.transaction.active_queries.push(Arc::clone(query));
 
@@ -389,6 +398,7 @@ impl RunningQuery {
             }
         }
 
+        // Writes to tables that this transaction has created commit with the query. Others cannot see those tables yet.
         if let Some(filling) = self.new_table_txn.take() {
             thread::block_on(Box::pin(session.transaction().commit_filling(Some(filling))))??;
         }

@@ -88,7 +88,8 @@ impl ExecutorRowSource {
     fn rewind(&mut self) -> bool {
         let has_rewound = self.running.as_mut().is_some_and(|running| running.executor.rewind());
         if has_rewound {
-            self.rows.follow(Direction::Backward, false);
+            let is_on_row = false;
+            self.rows.follow(Direction::Backward, is_on_row);
         }
         has_rewound
     }
@@ -97,7 +98,7 @@ impl ExecutorRowSource {
     /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
     pub(crate) fn read_rows(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
         if self.is_reversible() {
-            return self.read_reversible(session, left, buffer);
+            return self.read_rows_by_stepping_executor(session, left, buffer);
         }
 
         let width = self.query.column_types.len();
@@ -127,6 +128,7 @@ impl ExecutorRowSource {
                 rows.set_address(executor.row().skip(width).cloned());
                 Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
             })?;
+            // The rows may reach the client only if their tables' definitions were still current after the read.
             session.transaction.check_schema_current(&session.catalog)?;
             if !is_exhausted {
                 return Ok(());
@@ -144,16 +146,23 @@ impl ExecutorRowSource {
     }
 
     /// Like [`ExecutorRowSource::read_rows`], for a cursor whose executor is reversible.
-    fn read_reversible(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
+    fn read_rows_by_stepping_executor(
+        &mut self,
+        session: &mut Session,
+        left: &mut i64,
+        buffer: &mut RowBuffer,
+    ) -> SqlResult<()> {
         let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         let width = query.column_types.len();
         let direction = if *left < 0 { Direction::Backward } else { Direction::Forward };
 
         running.with_executor(session, |executor, host, runtime| {
             while *left != 0 {
+                // No rows are stored: the executor itself moves one row, and `rows` only tracks the position.
                 let is_on_row = executor.step(direction, host, runtime)?;
                 rows.follow(direction, is_on_row);
                 *left = if is_on_row { *left - left.signum() } else { 0 };
+                // The values after the result's columns are the row's address, for WHERE CURRENT OF.
                 rows.set_address(executor.row().skip(width).cloned());
                 if is_on_row && !buffer.push(executor.row().take(width).cloned()) {
                     break;
@@ -161,6 +170,8 @@ impl ExecutorRowSource {
             }
             Ok(())
         })?;
+
+        // The rows may reach the client only if their tables' definitions were still current after the read.
         session.transaction.check_schema_current(&session.catalog)
     }
 
@@ -183,6 +194,7 @@ impl ExecutorRowSource {
         let mut count = 0;
         while left != 0 {
             let mut buffer = RowBuffer::discarding();
+            // Notice a cancel request or a timeout between batches.
             session.guard().check(0)?;
             self.read_rows(session, &mut left, &mut buffer)?;
             count += buffer.count as u64;
@@ -236,6 +248,7 @@ impl ExecutorRowSource {
         running.fetch_rows(session, |executor, _| self.rows.store(executor.row()).map(|()| true))?;
         running.finish(session)?;
         session.transaction().return_unused_sequence_values()?;
+        // The stored rows are valid only if their tables' definitions were still current after the read.
         session.transaction.check_schema_current(&session.catalog)
     }
 
@@ -251,6 +264,7 @@ impl ExecutorRowSource {
             return Ok(());
         }
 
+        // The rewind has lost the cursor's position. Restore it among the stored rows, which may be fewer now.
         self.rows.hold();
         let end = self.rows.count() + 1;
         self.rows.move_to(if is_at_end { end } else { position.min(end) })
@@ -345,6 +359,8 @@ impl Session {
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
 
+            // A plain query computes its rows as they are fetched. If the client fetches in parts, its snapshot is
+            // fixed now.
             if statement.is_streamed() {
                 if is_paged {
                     running.pin_snapshot(self)?;
@@ -376,7 +392,7 @@ impl Session {
         }
 
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
-        let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
+        let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_command_tag(write_kind?, count)));
         result.tag = tag.map_or(CommandTag::Select, CommandTag::Fixed);
 
         if let Some(query) = shown_index.and_then(|index| statement.queries.get(index)) {
@@ -414,8 +430,10 @@ impl Session {
         formats: &[Format],
     ) -> SqlResult<()> {
         let RowSource::Query(source) = &mut running.source else { return Ok(()) };
+        // A query on the columnar engine delivers whole Arrow batches.
         if let Some(query) = source.running.as_mut().filter(|query| query.executor.has_batches()) {
             let batch = query.with_executor(self, |executor, host, _| executor.next_batch(host))?;
+            // The rows may reach the client only if their tables' definitions were still current after the read.
             self.transaction.check_schema_current(&self.catalog)?;
             let Some((batch, types)) = batch else {
                 query.finish(self)?;
@@ -464,6 +482,8 @@ impl Session {
             return Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums));
         }
 
+        // In the binary format, a type whose text needs the session (`is_shown`) carries both forms, and an opaque type
+        // carries its bytes.
         self.with_runtime(
             query.statement().catalog(),
             HostScope { query: Some(query), ..HostScope::default() },
@@ -497,7 +517,7 @@ impl TransactionAccess<'_> {
     }
 }
 
-fn write_tag(kind: WriteKind, count: u64) -> String {
+fn write_command_tag(kind: WriteKind, count: u64) -> String {
     match kind {
         WriteKind::Insert => format!("INSERT 0 {count}"),
         WriteKind::Delete => format!("DELETE {count}"),

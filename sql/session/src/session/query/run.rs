@@ -68,6 +68,7 @@ impl Session {
         }
         self.settings_editor().reload_system_settings();
 
+        // Note the time for `now()`, and show the statement in `pg_stat_activity`.
         let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
         self.backend.runs(sql, now_us, self.settings.parsed.log.lock_waits_after);
 
@@ -92,6 +93,7 @@ impl Session {
             self.transaction.check_not_failed()?;
         }
 
+        // `pg_stat_statements` needs the start time, and a mark from which it counts round trips.
         let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
         portal.started = is_counted.then(|| (self.gateway.config().clock.now(), PathMark::now()));
 
@@ -114,6 +116,7 @@ impl Session {
                     self.rewind(checkpoint);
                 }
                 (Err(error), _) => {
+                    // Hide the row values in the error that the user may not read.
                     let error = self.snapshot().redacted(error);
                     self.abort_after_error(single);
                     return Err(error);
@@ -143,6 +146,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
+            // Evaluating expressions may block, so most commands move to the session's dedicated thread.
             let needs_thread = !matches!(
                 portal.plan.kind,
                 PlanKind::Empty | PlanKind::Control(_) | PlanKind::Execute(_) | PlanKind::Prepare(_)
@@ -208,6 +212,7 @@ impl Session {
                 return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
             }
 
+            // Of the transaction statements, a function may run only those that neither begin nor end a transaction.
             let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
             if let PlanKind::Control(statement) = &prepared.plan.kind
                 && matches!(&**statement, ControlStatement::Transaction(_))
@@ -218,8 +223,10 @@ impl Session {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
 
+            // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.transaction.has_lasting_effect |= !is_repeatable;
-            let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
+            let is_autocommit = false;
+            let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit).await?;
             Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
         })
     }
@@ -275,7 +282,8 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
+        // Without a valid lease the catalog may be outdated, so wait for its renewal.
         if !self.catalog.holds() {
             let lease = self.catalog.held();
             run_interruptible(self, lease).await?;
@@ -291,11 +299,13 @@ impl Session {
             self.transaction().begin_follower_read(&plan, single).await?;
         }
 
-        let open = self.open_transaction(false)?;
+        // A statement that begins by locking rows can get its snapshot while those requests are under way.
+        let open = self.ensure_open_transaction()?;
         if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
 
+        // A speculative run reads rows that may be stale, and validates them afterwards in one step.
         let speculation = if is_retry { None } else { self.admit_speculation(portal, &bound, single) };
         let mut started = match speculation {
             Some(hash) => self.speculate(hash, portal, bound, single).await,
@@ -351,7 +361,9 @@ impl Session {
             return Err(SqlError::internal("a key plan was kept"));
         };
         let bound = self.bind_plan(statement, portal)?;
-        self.start_in_executor(statement, portal, bound, single, true)
+        // Like a retry, this run does not count on an immediate commit.
+        let is_retry = true;
+        self.start_in_executor(statement, portal, bound, single, is_retry)
     }
 
     /// Starts a key plan (direct key accesses), with a snapshot and row locks only if it needs them.
@@ -363,16 +375,18 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction().check_plan_access(plan)?;
-        let reads_newest = single && plan.as_of.is_none() && !self.open_transaction(false)?.reads_nearest;
+        let reads_newest = single && plan.as_of.is_none() && !self.ensure_open_transaction()?.reads_nearest;
         if reads_newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
         }
 
+        // A write that locks all that it reads ("blind") and a single read need no snapshot. Nor does the start of a
+        // READ COMMITTED block. They save the request for a fresh timestamp.
         let access = &mut self.transaction();
         let is_blind = reads_newest && !is_retry && is_blind_write(access, plan)?;
         let is_one_read =
             reads_newest && matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.reads_one_by_index());
-        if is_blind || is_one_read || access.open(false)?.explicit {
+        if is_blind || is_one_read || access.ensure_open()?.explicit {
             access.begin_without_snapshot()?;
         }
 
@@ -390,12 +404,12 @@ impl Session {
             _ => None,
         };
 
-        let links = if plan.constraint_checks == ConstraintChecks::No {
+        let constraint_state = if plan.constraint_checks == ConstraintChecks::No {
             None
         } else {
             Some(access.constraint_state(&portal.prepared.sql)?)
         };
-        run_key_plan(access, plan, &portal.params, single, is_blind, locking, links).await
+        run_key_plan(access, plan, &portal.params, single, is_blind, locking, constraint_state).await
     }
 
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
@@ -450,10 +464,11 @@ impl Session {
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
-                self.open_transaction(false)?;
+                self.ensure_open_transaction()?;
             }
         }
 
+        // Count the run as custom or generic, for `pg_prepared_statements`.
         if let Some(named) = &portal.prepared.named {
             let is_generic = bound.plan.as_ref().is_none_or(|plan| plan.is_generic);
             named.plan_counts[usize::from(is_generic)].fetch_add(1, Ordering::Relaxed);
@@ -484,7 +499,7 @@ impl Session {
             return Ok(None);
         }
 
-        let now_us = self.open_transaction(false)?.now_us;
+        let now_us = self.ensure_open_transaction()?.now_us;
         let shape = self.settings.row_shape(plan);
         let env = scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
@@ -501,6 +516,7 @@ impl Session {
             }
         }
 
+        // The row may reach the client only if its table's definition was still current after the read.
         self.transaction.check_schema_current(&self.catalog)?;
         if self.settings.parsed.track_counts {
             self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
@@ -529,6 +545,7 @@ impl Session {
                 }
             };
 
+            // Send a batch that is ready. Rows beyond the limit stay queued for the next Execute.
             if let Some(mut batch) = running.ready_batches.pop_front() {
                 if batch.is_empty() {
                     continue;
@@ -576,6 +593,7 @@ impl Session {
             _ => return Ok(false),
         };
 
+        // The rows may reach the client only if their table's definition was still current after the read.
         self.transaction.check_schema_current(&self.catalog)?;
         let shape = Arc::clone(&running.shape);
         let batches = &mut running.ready_batches;
@@ -597,6 +615,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let PortalState::Running(running) = &mut portal.progress else { return Ok(None) };
+            // A long scan moves to the session's dedicated thread, where admission control limits its CPU use.
             if running.sent_rows >= LONG_SCAN_ROWS
                 && matches!(running.source, RowSource::Range(_) | RowSource::Index(_))
             {
@@ -697,9 +716,11 @@ fn starts_with_row_locks(plan: &StatementPlan) -> bool {
 /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
 fn is_blind_write(access: &mut TransactionAccess<'_>, plan: &StatementPlan) -> SqlResult<bool> {
     let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-    Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !access.open(false)?.isolation.keeps_snapshot())
+    Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !access.ensure_open()?.isolation.keeps_snapshot())
 }
 
+/// Runs a key plan (direct key accesses). A write runs to its end; a scan may return a source of further rows.
+/// `may_speculate` lets a write read from a follower. `links` is the state for checking foreign keys.
 fn run_key_plan<'a>(
     access: &'a mut TransactionAccess<'_>,
     statement: &'a StatementPlan,
@@ -710,12 +731,13 @@ fn run_key_plan<'a>(
     links: Option<table::constraint::ConstraintState>,
 ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
     Box::pin(async move {
+        // `filling` is a separate KV transaction for writes to the tables that this transaction has created.
         let (mut reader, filling) = access.reader().await?;
         access.make_readable(&statement.tables, &mut reader).await?;
-        let now_us = access.open(false)?.now_us;
+        let now_us = access.ensure_open()?.now_us;
         let settings = access.view().settings_at(now_us);
 
-        let may_read_newest = !access.open(false)?.isolation.keeps_snapshot() && !reader.main().is_historical();
+        let may_read_newest = !access.ensure_open()?.isolation.keeps_snapshot() && !reader.main().is_historical();
         let work = ExecutionState {
             reader,
             may_read_newest,
@@ -738,7 +760,7 @@ fn run_key_plan<'a>(
                 // Record this before any error is returned, because the caller then retries.
                 access.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                 let rows = rows?;
-                let tag = CommandTag::Fixed(key_tag(key_plan, rows.count));
+                let tag = CommandTag::Fixed(key_plan_command_tag(key_plan, rows.count));
                 completed_with_rows(shape, rows, tag)
             }
             PlanKind::Key(key_plan) => match access.guard().run(std::pin::pin!(keyrun::read(key_plan, &work))).await? {
@@ -761,6 +783,7 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
+/// Creates a statement that has run to its end, with all its result `rows` ready for the client.
 pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: CommandTag) -> RunningStatement {
     let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
@@ -779,7 +802,7 @@ fn streaming_statement(shape: Arc<RowShape>, source: RowSource) -> RunningStatem
     RunningStatement { source, ..RunningStatement::new(shape, CommandTag::Select) }
 }
 
-fn key_tag(plan: &KeyPlan, count: usize) -> String {
+fn key_plan_command_tag(plan: &KeyPlan, count: usize) -> String {
     match plan {
         KeyPlan::Read(_) => format!("SELECT {count}"),
         KeyPlan::Insert(_) => format!("INSERT 0 {count}"),

@@ -18,6 +18,8 @@ use crate::{
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
     pub(super) fn admit_speculation(&mut self, portal: &Portal, bound: &BoundPlan, single: bool) -> Option<u64> {
+        // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes, and reads
+        // of current data in a block, under READ COMMITTED and without uncommitted DDL.
         let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
         let is_current_read = open.explicit && !open.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
         if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
@@ -29,6 +31,7 @@ impl Session {
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {
             (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
+            // After `setseed`, a second run would get other values from `random`.
             (_, [query]) if (query.writes || !portal.is_paged) && !self.transaction.routines.is_seeded => {
                 bound.plan.as_ref()?.admit_speculation(query, portal.plan.writes, single, &catalog, client)
             }
@@ -45,7 +48,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let is_whole_txn = single && self.open_transaction(false)?.txn.is_none();
+            let is_whole_txn = single && self.ensure_open_transaction()?.txn.is_none();
             self.transaction().begin_without_snapshot()?;
             let txn = self.transaction().locking_txn().await?;
             let Some(speculation) = txn.speculate(hash) else {
@@ -54,19 +57,21 @@ impl Session {
 
             // Note all that a failed speculation must restore.
             let checkpoint = self.checkpoint();
-            let deferred = self.open_transaction(false)?.deferred.lock().place();
+            let deferred = self.ensure_open_transaction()?.deferred.lock().place();
             let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
             let counters = Arc::clone(&self.transaction.cumulative.counters);
             let depth = self.transaction.savepoint_count();
             counters.begin_subtransaction(depth + 1);
             let draws = self.backend.sequences.speculate();
 
+            // Limit the speculative run's time, and restore the statement's own deadline afterwards.
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
             let deadline =
                 self.deadline.replace(self.deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
             let result: SqlResult<_> = async {
                 // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
-                let mut running = self.start_plan(portal, bound.clone(), single, true).await?;
+                let is_retry = true;
+                let mut running = self.start_plan(portal, bound.clone(), single, is_retry).await?;
                 while self.fetch_key_rows(&mut running).await? {}
                 if is_whole_txn {
                     self.check_deferred("COMMIT", true).await?;
@@ -78,6 +83,7 @@ impl Session {
 
             // Any error may come from a stale row. The ordinary run meets a real one again.
             if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
+                // Keep the result only if both the rows read and the sequence values drawn prove valid.
                 let validation = join(speculation.validate(is_whole_txn), draws.validate());
                 if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
                     draws.keep();
@@ -92,7 +98,7 @@ impl Session {
             counters.discard_subtransaction();
             self.discard_notices(&checkpoint);
             self.transaction.nextval_calls = 0;
-            let open = self.open_transaction(false)?;
+            let open = self.ensure_open_transaction()?;
             open.deferred.lock().roll_back_to(&deferred);
             // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
             if is_whole_txn && let Some(old_txn) = open.txn.take() {
@@ -103,7 +109,8 @@ impl Session {
             }
 
             self.backend.cancel.check()?;
-            self.start_plan(portal, bound, single, false).await
+            let is_retry = false;
+            self.start_plan(portal, bound, single, is_retry).await
         })
     }
 }

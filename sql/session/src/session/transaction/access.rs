@@ -24,17 +24,26 @@ impl TransactionAccess<'_> {
         self.transaction.ensure_open(explicit, self.settings, self.gateway, self.backend)
     }
 
+    /// Returns the open transaction. If there is none, opens an implicit one, which ends with its statement or at Sync.
+    /// Fails with 25P02 in a failed transaction.
+    pub(crate) fn ensure_open(&mut self) -> SqlResult<&mut OpenTransaction> {
+        let is_explicit = false;
+        self.open(is_explicit)
+    }
+
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
     pub async fn txn(&mut self) -> SqlResult<Txn> {
-        if self.open(false)?.needs_safe_snapshot() {
+        if self.ensure_open()?.needs_safe_snapshot() {
             return self.take_safe_snapshot().await;
         }
 
-        let has_begun = self.open(false)?.txn.is_some();
+        let has_begun = self.ensure_open()?.txn.is_some();
         let txn = self.locking_txn().await?;
+        // Logical decoding must record this statement's writes under the current catalog.
         self.transaction.update_recorder(&txn, self.catalog, self.backend);
 
-        let open = self.open(false)?;
+        // A KV transaction that has just begun has a fresh snapshot already.
+        let open = self.ensure_open()?;
         let was_only_for_locks = std::mem::take(&mut open.first_snapshot) == FirstSnapshot::AtFirstRead;
         if !has_begun {
             return Ok(txn);
@@ -55,7 +64,7 @@ impl TransactionAccess<'_> {
     /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
     pub(crate) fn snapshot_before_wait(&mut self) -> BoxFuture<'_, SqlResult<Option<Timestamp>>> {
         Box::pin(async move {
-            let open = self.open(false)?;
+            let open = self.ensure_open()?;
             if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
                 return Ok(None);
             }
@@ -67,7 +76,7 @@ impl TransactionAccess<'_> {
     /// read.
     pub(crate) async fn locking_txn(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if let Some(txn) = &open.txn {
             return Ok(txn.clone());
         }
@@ -90,7 +99,7 @@ impl TransactionAccess<'_> {
     /// where that snapshot is never read: in a READ COMMITTED block, for a single read, or for a write that locks
     /// every row it reads.
     pub(crate) fn begin_without_snapshot(&mut self) -> SqlResult<()> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if open.txn.is_none()
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
@@ -102,13 +111,13 @@ impl TransactionAccess<'_> {
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
     pub(crate) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         open.txn = Some(txn.clone());
         open.first_snapshot = FirstSnapshot::AtFirstRead;
         self.transaction.fence.begins(txn.start_ts().0);
 
         // Publish the transaction in the session's status, which other sessions read.
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         let isolation = open.isolation;
         let started_us = open.now_us.unsigned_abs();
         let read_only = open.read_only;
@@ -119,7 +128,7 @@ impl TransactionAccess<'_> {
         let fence = Arc::clone(&self.transaction.fence);
         let tables = Arc::clone(&self.transaction.tables);
         self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
-        self.open(false)
+        self.ensure_open()
     }
 
     /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
@@ -127,12 +136,14 @@ impl TransactionAccess<'_> {
     pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
+        // Tables that were rewritten after the snapshot are read from their old storage.
         self.transaction.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
 
-        let open = self.open(false)?;
+        // `unpublished` are the key prefixes of the tables that this transaction has created or rewritten.
+        let open = self.ensure_open()?;
         let unpublished: Arc<[u32]> = match &open.pending {
             Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
             _ => return Ok((reader, None)),
@@ -163,7 +174,7 @@ impl TransactionAccess<'_> {
     /// Returns the row locking options of the running statement.
     pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
         let timeout = self.settings.parsed.lock_timeout;
-        let isolation = self.open(false)?.isolation;
+        let isolation = self.ensure_open()?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
 
@@ -174,7 +185,7 @@ impl TransactionAccess<'_> {
 
         // Note the storage as garbage before its rows are committed, so that a crash cannot leave them behind forever.
         let gateway = self.gateway;
-        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+        if let Some(pending) = self.ensure_open()?.pending.as_mut().map(Arc::make_mut) {
             let written_storage =
                 pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
             for storage_id in Vec::from_iter(written_storage) {

@@ -18,7 +18,7 @@ impl TransactionAccess<'_> {
     ///
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         let read_only = open.read_only;
         let is_current = open.past_catalog.is_none() && !open.reads_nearest;
 
@@ -84,7 +84,7 @@ impl TransactionAccess<'_> {
     /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
     /// query or a savepoint.
     pub(crate) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if open.read_only && !read_only {
             if open.past_catalog.is_some() {
@@ -93,12 +93,14 @@ impl TransactionAccess<'_> {
             if !open.savepoints.is_empty() {
                 return too_late("cannot set transaction read-write mode inside a read-only transaction");
             }
+            // A KV transaction that is still `AtFirstRead` has only taken locks, which does not count as a query.
             if open.reads_nearest || (open.txn.is_some() && open.first_snapshot != FirstSnapshot::AtFirstRead) {
                 return too_late("transaction read-write mode must be set before any query");
             }
         }
 
         open.read_only = read_only;
+        // `nextval` and `setval` check their own copy of the mode.
         self.backend.sequences.set_read_only(read_only);
         Ok(())
     }

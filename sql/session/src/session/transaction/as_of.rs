@@ -67,11 +67,14 @@ impl TransactionAccess<'_> {
             if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
                 return Ok(());
             }
-            let open = self.open(false)?;
+            // Only a read-only transaction that has not begun to read or to change the schema can move to an older
+            // snapshot.
+            let open = self.ensure_open()?;
             if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
                 return Ok(());
             }
 
+            // Go back by `NEARBY`, far enough that followers have all writes up to the snapshot.
             let client = self.gateway.client().clone();
             let recent =
                 self.guard().run(async { Ok(client.recent_timestamp(MAX_CACHED_TIMESTAMP_AGE).await?) }).await?;
@@ -82,7 +85,7 @@ impl TransactionAccess<'_> {
                 return Ok(());
             }
 
-            let open = self.open(false)?;
+            let open = self.ensure_open()?;
             open.txn = Some(client.begin_near(read_ts));
             open.reads_nearest = true;
             open.read_only = true;
@@ -112,7 +115,7 @@ impl TransactionAccess<'_> {
     pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if open.txn.is_some() || open.pending.is_some() {
             let message = "AS OF SYSTEM TIME must be said before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -138,7 +141,7 @@ impl TransactionAccess<'_> {
         };
         let (txn, past) = self.guard().run(begin).await?;
 
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         open.txn = Some(txn);
         open.reads_nearest = true;
         open.past_catalog = past;

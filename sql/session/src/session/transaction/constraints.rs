@@ -42,7 +42,7 @@ impl Session {
             return Ok(RunningStatement::completed("SET CONSTRAINTS"));
         }
         {
-            let mut deferred = self.open_transaction(false)?.deferred.lock();
+            let mut deferred = self.ensure_open_transaction()?.deferred.lock();
             match ids {
                 None => deferred.set_all(statement.deferred),
                 Some(ids) => {
@@ -54,7 +54,8 @@ impl Session {
         }
 
         if !statement.deferred {
-            self.check_deferred("SET CONSTRAINTS", false).await?;
+            let includes_deferred = false;
+            self.check_deferred("SET CONSTRAINTS", includes_deferred).await?;
         }
         Ok(RunningStatement::completed("SET CONSTRAINTS"))
     }
@@ -83,10 +84,12 @@ impl Session {
             let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
 
+            // The enforcer runs checks by itself until it reaches a step that needs the session.
             match run_interruptible(self, enforcer.advance(&mut queue, &settings)).await? {
                 Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
+                    // Expressions may call users' functions, which run only on the session's dedicated thread.
                     gateway::thread::enter().await?;
                     let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
                     let guard = self.guard();
@@ -109,7 +112,7 @@ impl TransactionAccess<'_> {
         let replica = self.settings.session_roles().replica;
         let spill = self.transaction.cumulative.spill.clone();
         let plant = self.gateway.plant();
-        let deferred = Arc::clone(&self.open(false)?.deferred);
+        let deferred = Arc::clone(&self.ensure_open()?.deferred);
         Ok(ConstraintState { catalog, locking, replica, spill, plant, deferred })
     }
 }
@@ -144,6 +147,8 @@ fn deferrable_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -
 fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> SqlResult<Vec<Option<u32>>> {
     let mut ids = Vec::new();
     for table in catalog.tables().filter(|table| table.schema == schema && table.has_constraint(name)) {
+        // Foreign keys, unique constraints and exclusion constraints can be deferrable. The last two go by their
+        // index's id.
         let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
         let exclusion =

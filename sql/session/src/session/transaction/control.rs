@@ -67,6 +67,7 @@ impl Session {
 
         // COMMIT of a failed transaction rolls it back.
         let commit = commit && status != TransactionStatus::Failed;
+        // A commit stores the remaining rows of WITH HOLD cursors. A rollback keeps only those of earlier transactions.
         if commit {
             self.hold_cursors().await?
         } else {
@@ -99,22 +100,24 @@ impl Session {
 
     /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
     pub(crate) async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        // A frame is a call with a SET clause or SECURITY DEFINER. As in PostgreSQL, it cannot span transactions.
         if self.settings.frame_depth() > 0 {
             return Err(invalid_termination().into());
         }
-        if !self.open_transaction(false)?.savepoints.is_empty() {
+        if !self.ensure_open_transaction()?.savepoints.is_empty() {
             let action = if commit { "commit" } else { "roll back" };
             let message = format!("cannot {action} while a subtransaction is active");
             return Err(SqlError::new(SqlState("2D000"), message));
         }
 
+        // Rows that the procedure has read are valid only if their tables' definitions are still current.
         self.transaction.check_schema_current(&self.catalog)?;
         self.hold_cursors().await?;
 
         // A retry of the CALL would repeat what the procedure has done up to here.
         self.transaction.note_irreversible_effect();
         self.end_transaction(commit, chain).await?;
-        self.open_transaction(false).map(drop)
+        self.ensure_open_transaction().map(drop)
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
@@ -144,28 +147,33 @@ impl TransactionAccess<'_> {
     /// Opens a transaction block with the default modes, unless a transaction is open. Fails with 25P02 in a failed
     /// one.
     pub fn begin_block(&mut self) -> SqlResult<()> {
-        self.open(true).map(drop)
+        let is_explicit = true;
+        self.open(is_explicit).map(drop)
     }
 
+    /// Runs BEGIN. Inside a transaction block it only warns and applies `modes`.
     fn begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        self.open(true)?.explicit = true;
+
+        // An implicit transaction that is already open becomes the block.
+        let is_explicit = true;
+        self.open(is_explicit)?.explicit = true;
         self.set_modes(modes)
     }
 
     /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 if it is too late for one of them.
     fn set_modes(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if let Some(level) = &modes.isolation {
-            self.open(false)?.set_isolation(Isolation::named(level)?)?;
+            self.ensure_open()?.set_isolation(Isolation::named(level)?)?;
         }
         if let Some(read_only) = modes.read_only {
             self.set_read_only(read_only)?;
         }
         match modes.deferrable {
-            Some(deferrable) if self.transaction.in_block() => self.open(false)?.set_deferrable(deferrable),
+            Some(deferrable) if self.transaction.in_block() => self.ensure_open()?.set_deferrable(deferrable),
             _ => Ok(()),
         }
     }
@@ -179,9 +187,9 @@ impl TransactionAccess<'_> {
 
         match scratch.spelling(name).as_str() {
             _ if !applies => Ok(()),
-            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(scratch.show(name)?)?),
+            "transaction_isolation" => self.ensure_open()?.set_isolation(Isolation::named(scratch.show(name)?)?),
             "transaction_read_only" => self.set_read_only(scratch.is_on(name)),
-            _ => self.open(false)?.set_deferrable(scratch.is_on(name)),
+            _ => self.ensure_open()?.set_deferrable(scratch.is_on(name)),
         }
     }
 }
@@ -190,7 +198,7 @@ impl TransactionAccess<'_> {
 fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes, single: bool) -> SqlResult<()> {
     if !single {
         // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
-        editor.transaction().open(false)?;
+        editor.transaction().ensure_open()?;
     }
 
     if modes.scope == ModeScope::Session {
@@ -201,7 +209,8 @@ fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes
             ("default_transaction_deferrable", modes.deferrable.map(on_or_off)),
         ];
         for (name, value) in defaults.into_iter().filter(|(_, value)| value.is_some()) {
-            editor.assign_setting(name, value, false)?;
+            let is_local = false;
+            editor.assign_setting(name, value, is_local)?;
         }
         return Ok(());
     }

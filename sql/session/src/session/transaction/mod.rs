@@ -62,7 +62,7 @@ use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When a transaction gets its first snapshot.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -119,6 +119,7 @@ impl OpenTransaction {
 
     /// Fails with 25001 for a change of the isolation level after the first query.
     pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
+        // A KV transaction that is still `AtFirstRead` has only taken locks, which does not count as a query.
         if self.txn.is_some() && self.isolation != isolation {
             if self.first_snapshot != FirstSnapshot::AtFirstRead {
                 let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
@@ -428,7 +429,7 @@ impl Transaction {
     fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction, gateway: &Gateway, backend: &Backend) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let rows = savepoint.rows;
-        let (used, locked) = savepoint.tables;
+        let (weak_lock_count, ddl_lock_count) = savepoint.tables;
 
         // This function cannot wait, so a task releases the row locks. ROLLBACK TO and the error's reply wait for it.
         let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
@@ -436,9 +437,10 @@ impl Transaction {
         self.lock_release = Some(unlocking.clone());
         gateway.config().spawn.spawn(unlocking.boxed());
 
+        // Keep as many advisory locks, table locks of queries and DML, and DDL locks as there were at the savepoint.
         backend.advisory.end_since(savepoint.advisory);
-        self.fence.end_since(used);
-        self.tables.end_since(locked);
+        self.fence.end_since(weak_lock_count);
+        self.tables.end_since(ddl_lock_count);
     }
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
@@ -516,6 +518,8 @@ impl Session {
 
             self.commit_open_transaction().await?;
 
+            // LISTEN and UNLISTEN take effect only now. Then announce the numbers of the new notifications to the
+            // listeners.
             let channels = Arc::clone(self.gateway.channels());
             channels.apply(&self.backend, changes).await?;
             if count > 0 {
@@ -566,6 +570,8 @@ impl Session {
                         Box::pin(publish_schema_change(&self.gateway, &mut self.outbox, version, pending)).await
                     }
                     (None, Some(pending)) => {
+                        // No catalog change was stored. Delete the tables and indexes that were created and discarded
+                        // again.
                         self.gateway.collect(pending.discarded);
                         self.gateway.collect_indexes(pending.discarded_indexes);
                         false
@@ -615,6 +621,7 @@ impl Session {
         if self.transaction.is_in_function() {
             return;
         }
+        // An error drops the session's temporary replication slots, which a retry could not bring back.
         self.transaction.has_lasting_effect |= self.backend.end_temporary_slots();
 
         let (TransactionState::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else {
@@ -641,7 +648,7 @@ impl Session {
     /// Waits up to a second until the locks of an aborted transaction are released. Call it before sending the error,
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
-        let timeout = self.gateway.config().clock.sleep(RELEASE_TIMEOUT);
+        let timeout = self.gateway.config().clock.sleep(LOCK_RELEASE_TIMEOUT);
         select(pin!(self.transaction.wait_for_lock_release(&self.backend)), timeout).await;
     }
 
@@ -650,6 +657,8 @@ impl Session {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
             user_types::learn(&self.catalog.of(self.backend.database.id));
+            // Delete, in the background, the rows and index entries of the objects that now will never be in the
+            // catalog.
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
@@ -686,15 +695,18 @@ impl Session {
         self.transaction.old_snapshots.clear();
         self.transaction.cumulative.end_transaction(committed);
 
+        // Forget the transaction's table locks, cursors and uncommitted types.
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.portals.end_transaction(committed);
         user_types::end_transaction();
 
+        // If the transaction was given an id, make its outcome known to `pg_xact_status`.
         if let Some(xid) = self.backend.ends(committed) {
             xid::record_outcome(&self.gateway, xid, committed);
         }
 
+        // Stop `transaction_timeout`, release all transaction-level advisory locks, and drop unsent notifications.
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
@@ -740,6 +752,8 @@ impl TransactionAccess<'_> {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
+                // The old rows of a rewritten table stay for older snapshots. A sentinel key lets their readers notice
+                // when the deletion begins.
                 for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
                     txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
                 }
@@ -748,10 +762,13 @@ impl TransactionAccess<'_> {
             version = Some(Box::pin(write_catalog).await.inspect_err(|_| txn.rollback())?);
         }
 
+        // Complete the record of changes for logical decoding, which commits with them.
         if let Some(recorder) = ChangeRecorder::of(txn) {
             recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
 
+        // Conflicts are detected by key. A schema change affects readers of other keys too, so the transaction may not
+        // move earlier in the serial order. It also must not overwrite what a prepared transaction has read.
         if self.transaction.isolation(self.settings)? == Isolation::Serializable && txn.write_count() > 0 {
             if pending.is_some() || self.has_newer_table(txn) {
                 txn.keep_commit_order();

@@ -51,16 +51,18 @@ impl TransactionAccess<'_> {
 
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
-        let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
+        let is_fixed = self.ensure_open()?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
             let is_newer =
                 catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts));
             if !is_newer {
                 continue;
             }
+            // A table that this transaction itself has created or rewritten is not read at the snapshot.
             let Some(table) = catalog.by_id(id).filter(|table| !reader.is_unpublished(table.storage_id)) else {
                 continue;
             };
+            // Only the transaction's fixed snapshot can read a table's old storage.
             if !is_fixed {
                 return Err(unreadable());
             }

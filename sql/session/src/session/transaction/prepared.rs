@@ -56,13 +56,15 @@ impl Session {
 
         // After a successful PREPARE the session is idle, and this rolls nothing back.
         self.portals.close_unheld();
-        self.end_transaction(false, false).await?;
+        let commit = false;
+        let chain = false;
+        self.end_transaction(commit, chain).await?;
         outcome
     }
 
     /// Does what precedes a commit, stores the open transaction as prepared under `gid`, and leaves the session idle.
     async fn prepare_open_transaction(&mut self, gid: &str) -> SqlResult<()> {
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
         self.check_deferred(PREPARE_TAG, true).await?;
         let limit = self.check_preparable(gid)?;
         self.portals.close_before_commit();
@@ -70,15 +72,19 @@ impl Session {
             advance_origin(&mut self.transaction()).await?;
         }
 
+        // A transaction at a past snapshot cannot write, so a new one stands in for it.
         let mut txn = self.transaction().locking_txn().await?;
         if txn.is_historical() {
             txn = self.gateway.client().begin().await?;
         }
+        // A serializable writer locks the internal table of prepared transactions. That makes concurrent serializable
+        // writers check their writes against its reads.
         if txn.is_serializable() && txn.write_count() > 0 {
             let request = self.settings.lock_request(PREPARE_TAG);
             self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
         }
 
+        // The record has all that another session needs to finish the transaction.
         let mut record = PreparedRecord::named(gid);
         record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
         record.owner = self.snapshot().user();
@@ -96,6 +102,8 @@ impl Session {
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
+        // `queues` are the row locks on which others wait for this session's table locks. `bound` is the latest
+        // timestamp that the catalog lease covers.
         let queues = self.transaction.tables.detach(&txn);
         let bound = self.catalog.bound(&self.transaction.fence);
         let gateway = Arc::clone(&self.gateway);
@@ -103,7 +111,8 @@ impl Session {
         let prepared = transactions.prepare(&txn, record, bound, limit).await;
         prepared.map_err(|error| self.transaction().prepare_error(error))?;
 
-        if let Some(pending) = self.open_transaction(false)?.pending.take().map(Arc::unwrap_or_clone) {
+        // Delete the storage of tables and indexes that the transaction has created and discarded again.
+        if let Some(pending) = self.ensure_open_transaction()?.pending.take().map(Arc::unwrap_or_clone) {
             gateway.collect(pending.discarded);
             gateway.collect_indexes(pending.discarded_indexes);
         }
@@ -126,7 +135,7 @@ impl Session {
         let uses = self.transaction.fence.uses();
         let (notifications, listens) = self.backend.pending.lock().take();
 
-        let changes = self.open_transaction(false)?.pending.as_ref().map(|pending| &pending.changes);
+        let changes = self.ensure_open_transaction()?.pending.as_ref().map(|pending| &pending.changes);
         let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
         if changes.is_some_and(has_temporary_object)
             || uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary())
@@ -135,7 +144,7 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
 
-        let start_ts = self.open_transaction(false)?.txn.as_ref().map(Txn::start_ts);
+        let start_ts = self.ensure_open_transaction()?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
             (self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared), "a cursor WITH HOLD"),
@@ -181,6 +190,7 @@ impl Session {
 
         let transactions = self.gateway.prepared()?;
         let record = transactions.finish(gid, commits, &authorize).await?;
+        // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
         xid::record_outcome(&self.gateway, record.xid, commits);
         self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
         Ok(tag)

@@ -26,10 +26,12 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 async fn record_rows_as_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
     let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
 
+    // The rows were committed by separate transactions, so read them at a new snapshot.
     let reader = txn.client().begin().await?;
     let mut scan = reader.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
+            // `push` returns whether the recorder's buffer is full.
             if recorder.push(key, value)? {
                 recorder.flush().await?;
             }
@@ -52,6 +54,7 @@ impl Transaction {
             ChangeRecorder::attach(txn, database);
         }
 
+        // The recorder describes rows by the catalog with the transaction's own uncommitted DDL.
         if let Some(recorder) = ChangeRecorder::of(txn) {
             let catalog = pending.map_or(&committed, |pending| &pending.catalog);
             recorder.set_catalog(txn, (catalog, &committed), pending.map(|pending| &pending.changes));
@@ -73,6 +76,7 @@ impl TransactionAccess<'_> {
     /// Records a TRUNCATE that has just run. `before` is the catalog in which it has found its tables.
     pub(crate) async fn record_truncate(&mut self, before: &CatalogSnapshot, statement: &Truncate) -> SqlResult<()> {
         let tables = Vec::from_iter(truncate::tables(before, statement)?.0.iter().map(|table| table.id));
+        // One note lists all truncated tables. It is needed if any of them is published.
         let Some(published) = tables.iter().copied().find(|id| before.publishes(*id)) else { return Ok(()) };
         let Some(txn) = self.recording_txn(published).await? else { return Ok(()) };
 
@@ -125,12 +129,14 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
     let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
     let gateway = access.gateway;
     let database = access.backend.database.id;
+    // A non-transactional message commits at once in a KV transaction of its own, so it survives a rollback.
     let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);
     if let Some(recorder) = ChangeRecorder::of(&txn) {
         recorder.note(&txn, note)?;
     }
 
+    // The commit timestamp of a transactional message is not known yet, but it will be after the start timestamp.
     let position_ts = if transactional {
         txn.make_room().await?;
         Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0)

@@ -128,8 +128,9 @@ impl Session {
 
     /// Drops the notices that were raised since `checkpoint`.
     pub(crate) fn discard_notices(&mut self, checkpoint: &RetryCheckpoint) {
-        self.outbox.truncate_notices(checkpoint.notice_counts.0);
-        self.backend.truncate_notices(checkpoint.notice_counts.1);
+        let (command_notices, function_notices) = checkpoint.notice_counts;
+        self.outbox.truncate_notices(command_notices);
+        self.backend.truncate_notices(function_notices);
     }
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.

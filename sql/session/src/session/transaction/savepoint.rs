@@ -57,16 +57,18 @@ impl Transaction {
 impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
+        // Cursors that a later ROLLBACK TO would break store their remaining rows now.
         self.materialize_cursors().await?;
         let txn = self.transaction().locking_txn().await?;
 
+        // Each `place` is the current position in a list of locks or actions, to which ROLLBACK TO cuts the list back.
         let values = self.settings.values();
         let advisory = self.backend.advisory.place();
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
 
-        let open = self.open_transaction(false)?;
+        let open = self.ensure_open_transaction()?;
         if open.savepoints.len() == MAX_SAVEPOINTS {
             let message = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
@@ -95,6 +97,7 @@ impl Session {
             noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
         });
 
+        // What follows is a new subtransaction, with its own row counts and its own `xmin` for written rows.
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
         self.transaction.update_writer_id();
         Ok(())
@@ -102,7 +105,7 @@ impl Session {
 
     /// Removes a savepoint and all later ones, and keeps the changes made since.
     pub(crate) fn release_savepoint(&mut self, name: &str) -> SqlResult<()> {
-        let open = self.open_transaction(false)?;
+        let open = self.ensure_open_transaction()?;
         let position = find_savepoint(open, name)?;
         let read_only = open.savepoints[position].read_only;
 
@@ -110,9 +113,11 @@ impl Session {
         open.large_objects.release(position);
         open.read_only = read_only;
 
+        // The cursors and row counts of the released subtransactions pass to the enclosing one.
         self.portals.release(position);
         self.backend.sequences.set_read_only(read_only);
-        self.transaction.cumulative.counters.end_subtransactions(position, true);
+        let is_committed = true;
+        self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
         self.transaction.update_writer_id();
         Ok(())
     }
@@ -146,6 +151,8 @@ impl Session {
 
         open.savepoints.truncate(position + 1);
         open.large_objects.roll_back_to(position);
+        // `moves` are new tables that are restored by a copy to another key prefix. A cursor that still scans the old
+        // prefix is closed.
         let moved_storage = Vec::from_iter(moves.iter().map(|(from, _)| *from));
         self.portals.roll_back_to(position, |portal| {
             pending.as_ref().is_some_and(|pending| portal.has_unfinished_scan_of(&moved_storage, &pending.catalog))
@@ -165,9 +172,9 @@ impl Session {
 
         // The locks end only after the writes that they protect are undone.
         self.backend.advisory.end_since(open.savepoints[position].advisory);
-        let (used, locked) = open.savepoints[position].tables;
-        self.transaction.fence.end_since(used);
-        self.transaction.tables.end_since(locked);
+        let (weak_lock_count, ddl_lock_count) = open.savepoints[position].tables;
+        self.transaction.fence.end_since(weak_lock_count);
+        self.transaction.tables.end_since(ddl_lock_count);
 
         self.backend.pending.lock().roll_back_to(open.savepoints[position].notifications);
         open.deferred.lock().roll_back_to(&open.savepoints[position].deferred);
@@ -191,7 +198,8 @@ impl Session {
         }
 
         self.transaction.update_timer(&self.settings, &self.gateway, &self.backend);
-        self.transaction.cumulative.counters.end_subtransactions(position, false);
+        let is_committed = false;
+        self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
         self.transaction.cumulative.counters.begin_subtransaction(position + 1);
 
         self.transaction().restore_schema(position, restored, moves).await?;
@@ -205,10 +213,10 @@ impl Session {
     /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
     /// of those transactions gets a savepoint too.
     pub(crate) async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
-        let position = self.open_transaction(false)?.savepoints.len();
+        let position = self.ensure_open_transaction()?.savepoints.len();
         self.define_savepoint(block_savepoint_name(position)).await?;
         let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
-        if let Some(savepoint) = self.open_transaction(false)?.savepoints.last_mut() {
+        if let Some(savepoint) = self.ensure_open_transaction()?.savepoints.last_mut() {
             savepoint.fills = fills;
         }
         Ok(position)
@@ -216,7 +224,7 @@ impl Session {
 
     /// Rolls back to the savepoint that [`Self::begin_subtransaction`] has set at `position`.
     pub(crate) async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
-        let fills = self.open_transaction(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
+        let fills = self.ensure_open_transaction()?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
         for (txn, place) in fills.unwrap_or_default() {
             txn.roll_back_to(&place).await?;
         }
@@ -233,7 +241,7 @@ impl TransactionAccess<'_> {
         moves: Vec<StorageMove>,
     ) -> SqlResult<()> {
         let gateway = Arc::clone(self.gateway);
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if let Some(pending) = &open.pending {
             let (storage, indexes) = pending.made_since(restored.as_ref());
             gateway.collect(storage);
@@ -242,6 +250,7 @@ impl TransactionAccess<'_> {
 
         open.pending = restored.map(Arc::new);
         let txn = open.txn.clone();
+        // A new subtransaction begins: it gets its own `xmin`, and logical decoding forgets the undone schema changes.
         if let Some(txn) = &txn {
             open.savepoints[position].writer_id = txn.new_writer_id();
             if let Some(recorder) = ChangeRecorder::of(txn) {
@@ -256,6 +265,7 @@ impl TransactionAccess<'_> {
             open.savepoints[position].schema = schema?;
         }
 
+        // Bring all that depends on the catalog in line with the restored schema.
         self.transaction.update_writer_id();
         self.rebase();
         if let Some(txn) = &txn {

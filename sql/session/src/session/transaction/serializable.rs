@@ -65,6 +65,8 @@ impl TransactionAccess<'_> {
     pub(crate) fn take_safe_snapshot(&mut self) -> BoxFuture<'_, SqlResult<Txn>> {
         Box::pin(async move {
             loop {
+                // Take a candidate snapshot. Show the session as read-only, so that other DEFERRABLE transactions do
+                // not wait for it.
                 let txn = self.locking_txn().await?.with_late_snapshot().await?;
                 self.backend.set_read_only();
 
@@ -72,8 +74,9 @@ impl TransactionAccess<'_> {
                 self.backend.set_safe_snapshot_blockers(Vec::new());
                 wait_outcome?;
 
+                // If one of those writers has made the snapshot unsafe, start over with a newer one.
                 if txn.make_snapshot_safe() {
-                    let open = self.open(false)?;
+                    let open = self.ensure_open()?;
                     open.first_snapshot = FirstSnapshot::AtBegin;
                     return Ok(open.txn.insert(txn).clone());
                 }
@@ -94,6 +97,7 @@ impl TransactionAccess<'_> {
 /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
 async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
     let mut pause = INITIAL_POLL_INTERVAL;
+    // `transaction` is the start timestamp of a session's open transaction, or 0 if it has none.
     let is_blocker = |session: &SessionStatus| {
         (1..txn.first_snapshot().0).contains(&session.transaction)
             && session.isolation == Isolation::Serializable.name()

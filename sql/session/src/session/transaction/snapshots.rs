@@ -23,7 +23,7 @@ fn parse_snapshot_id(identifier: &str) -> Option<(u32, Timestamp)> {
 impl TransactionAccess<'_> {
     /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
     pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if !open.savepoints.is_empty() {
             return Err(SqlError::new(
                 SqlState::ACTIVE_SQL_TRANSACTION,
@@ -32,10 +32,12 @@ impl TransactionAccess<'_> {
         }
 
         let txn = self.txn().await?;
-        if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
+        // Only a snapshot that this transaction has taken at or after its start is protected by its start timestamp.
+        if self.ensure_open()?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
 
+        // Remember the export, because such a transaction cannot be prepared.
         self.transaction.routines.snapshot_exporter = Some(txn.start_ts());
         Ok(format_snapshot_id(self.backend.pid, txn.read_ts().await?))
     }
@@ -43,7 +45,7 @@ impl TransactionAccess<'_> {
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
     /// if it is in another database.
     pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
             let message = "SET TRANSACTION SNAPSHOT must be called before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -67,6 +69,8 @@ impl TransactionAccess<'_> {
         // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        // The exporter either holds this snapshot for a replication slot, or has an open transaction that began no
+        // later than it. `transaction` is that start timestamp, or 0.
         let exporter = sessions.find(|session| {
             let is_slot_snapshot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
             session.pid == pid && (is_slot_snapshot || (1..=ts.0).contains(&session.transaction))
@@ -80,6 +84,7 @@ impl TransactionAccess<'_> {
             ));
         }
 
+        // The snapshot is fixed now, so the first read must not take another one.
         self.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();

@@ -29,6 +29,7 @@ use crate::session::{
 /// Returns the oids of the relations that a view reads, also through other views. Each comes with the view whose owner
 /// needs the privileges on it, or `None` if the current user does.
 fn relations_of_view(view: &catalog::Object, catalog: &CatalogSnapshot) -> SqlResult<Vec<(u32, Option<u32>)>> {
+    // Analysing `TABLE view` expands the view and all views below it.
     let text = format!("TABLE {}", pg::parsed::qualified_name(&view.schema, &view.name));
     let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("a view has no name"))?;
     let analysis = analyzer::analyze(&parsed, &catalog.shared(), &[], false, &pg::SessionSnapshot::default())?;
@@ -115,6 +116,7 @@ impl Transaction {
         past: bool,
         catalog: &LeasedCatalog,
     ) -> SqlResult<FenceOutcome> {
+        // With uncommitted DDL, compare the committed catalog version on which that DDL builds.
         let planned_version = match &self.state {
             TransactionState::Open(open) => {
                 open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version)
@@ -122,6 +124,7 @@ impl Transaction {
             _ => snapshot.version,
         };
 
+        // The fence records which tables the transaction uses. It reports a conflicting lock or an outdated plan.
         let outcome = self.fence.enter(tables, past, planned_version, || catalog.current_version());
         self.fence.check()?;
         Ok(outcome)
@@ -149,6 +152,7 @@ impl TransactionAccess<'_> {
         let mode = Mode::ALL[lock.mode];
         let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
         for target in &lock.tables {
+            // Wait for a valid lease on the catalog, without which names could resolve against an outdated schema.
             let lease = self.catalog.held();
             self.guard().run(lease).await?;
 
@@ -182,6 +186,8 @@ impl TransactionAccess<'_> {
     ) -> SqlResult<()> {
         let lock_request = self.settings.lock_request(sql);
         loop {
+            // Take in the DDL that others have committed meanwhile. Tables that this transaction has created need no
+            // lock.
             self.rebase();
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
@@ -206,7 +212,7 @@ impl TransactionAccess<'_> {
     /// change, so the caller can retry the statement at once.
     pub(crate) async fn lock_catalog_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         // `pending` also has the changes of the transaction's earlier statements, which have locked theirs already.
-        let earlier = self.open(false)?.pending.clone();
+        let earlier = self.ensure_open()?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
             let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
@@ -220,6 +226,8 @@ impl TransactionAccess<'_> {
             old.is_none_or(|old| !Arc::ptr_eq(old, new))
         });
 
+        // `expected` has the old version of each altered object. The other objects are new, and of those only functions
+        // and operators need a lock, on their name.
         let database = self.backend.database.id;
         let expected = &pending.changes.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
@@ -268,9 +276,11 @@ impl TransactionAccess<'_> {
     ) -> SqlResult<()> {
         let fence = Arc::clone(&self.transaction.fence);
         let tables = Arc::clone(&self.transaction.tables);
+        // The fence is the transaction's record of its table locks. Weak modes, those of queries and DML, are taken
+        // through it.
         fence.check()?;
         if !mode.is_strong() {
-            return self.take_weak_lock(table, name, mode, lock_request).await;
+            return self.take_weak_table_lock(table, name, mode, lock_request).await;
         }
         if fence.held(table).cover(mode) {
             return Ok(());
@@ -283,6 +293,7 @@ impl TransactionAccess<'_> {
         let txn = txn?;
         let holder_txn = holder_txn?;
 
+        // Record the wait in the fence for its duration, so that others can see what this session waits for.
         fence.wants(Some((table, mode)));
         let is_granted = self.guard().run(tables.take((&txn, holder_txn), &fence, (table, mode), lock_request)).await;
         fence.wants(None);
@@ -295,7 +306,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Locks a table in a mode of queries or DML. Fails with 55P03 if NOWAIT would have to wait.
-    async fn take_weak_lock(
+    async fn take_weak_table_lock(
         &mut self,
         table: u32,
         name: &str,
@@ -325,6 +336,7 @@ impl TransactionAccess<'_> {
             let txn = self.locking_txn().await?;
             let request = WeakLockRequest { table, mode, held: fence.held(table) };
 
+            // Record the wait in the fence for its duration, so that others can see what this session waits for.
             fence.wants(Some((table, mode)));
             let outcome = self.guard().run(tables.wait(&txn, request, lock_request)).await;
             fence.wants(None);
@@ -348,6 +360,7 @@ impl TransactionAccess<'_> {
             }
             FenceOutcome::Stale => {}
         }
+        // Reapply the transaction's own DDL to the newest catalog, for the caller's next attempt.
         self.rebase();
         Ok(false)
     }
@@ -362,7 +375,7 @@ impl TransactionAccess<'_> {
     /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
     /// changed so that the query must be analysed again.
     pub(crate) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
-        self.open(false)?;
+        self.ensure_open()?;
         if !self.lock_unless_invalidated(query, &query.locks)? {
             return Ok(false);
         }
@@ -379,6 +392,7 @@ impl TransactionAccess<'_> {
                 return Ok(false);
             }
 
+            // Try without waiting first, which spares blocking the thread.
             let is_past = self.transaction.is_as_of();
             if self.transaction.try_fast_path_lock(locks, &catalog, is_past, self.catalog)? == FenceOutcome::Yes {
                 return Ok(true);
@@ -392,6 +406,7 @@ impl TransactionAccess<'_> {
     /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
     /// snapshot.
     pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
+        // A plan also lists tables that the statement reaches only indirectly. Leave those out.
         let named_oids = prepared.plan.dependencies();
         let mut tables = prepared.plan.tables.to_vec();
         tables.retain(|(id, _)| named_oids.contains(&pg::oids::oid_of(*id)));

@@ -27,12 +27,13 @@ impl Session {
         after: &PendingDdl,
         tag: &str,
     ) -> SqlResult<()> {
-        let named_ids = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        // A table is affected if the statement names it, or drops or rewrites it, which changes its storage id.
+        let named_ids = statement.map_or_else(Vec::new, |statement| tables_that_must_be_unused(statement, before));
         let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
         let is_changed = |id: u32| named_ids.contains(&id) || storage(before, id) != storage(&after.catalog, id);
 
         let (trigger_tables, mut check_tables, unique_values) = {
-            let mut deferred = self.open_transaction(false)?.deferred.lock();
+            let mut deferred = self.ensure_open_transaction()?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
 
@@ -49,7 +50,7 @@ impl Session {
         }
 
         // Likewise, a deferred exclusion check is pending only if two rows conflict now.
-        let exclusion_tables = self.open_transaction(false)?.deferred.lock().exclusion_tables();
+        let exclusion_tables = self.ensure_open_transaction()?.deferred.lock().exclusion_tables();
         for id in exclusion_tables {
             if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
                 && Box::pin(self.has_exclusion_conflict(table)).await?
@@ -95,6 +96,7 @@ impl Session {
 
     /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
     async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
+        // The constraints' expressions may call users' functions, which run only on the session's dedicated thread.
         gateway::thread::enter().await?;
         let target = &Target::of(table);
         let reader = self.transaction().reader().await?.0.at_fresh_snapshot();
@@ -115,7 +117,7 @@ impl Session {
 
 /// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
 /// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
-fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
+fn tables_that_must_be_unused(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
     use analyzer::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),

@@ -40,10 +40,11 @@ impl Session {
         self.transaction().begin_schema_change(change).await?;
         // Look the tables up again, because the catalog may have changed during the wait for their locks.
         let tables = tables_with_triggers(self);
-        self.fire_truncate(&tables, Timing::BeforeStatement)?;
+        self.fire_truncate_triggers(&tables, Timing::BeforeStatement)?;
         // The change must not commit by itself, since an AFTER trigger can still fail.
-        let running = self.run_schema_change(change, false).await?;
-        self.fire_truncate(&tables, Timing::AfterStatement)?;
+        let is_autocommit = false;
+        let running = self.run_schema_change(change, is_autocommit).await?;
+        self.fire_truncate_triggers(&tables, Timing::AfterStatement)?;
 
         if single {
             self.commit().await?;
@@ -51,7 +52,8 @@ impl Session {
         Ok(running)
     }
 
-    fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
+    /// Fires the statement-level TRUNCATE triggers with this `timing` of each table that still exists.
+    fn fire_truncate_triggers(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
         for id in tables {
             let catalog = self.snapshot();
             let is_replica = self.settings.session_roles().replica;
@@ -86,6 +88,8 @@ impl Session {
             return Ok(());
         };
 
+        // Look the table's triggers up once. All columns count as updated, because the event has passed any UPDATE OF
+        // list already.
         let position = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
         if position == cache.len() {
             let catalog = catalog.shared();
@@ -99,6 +103,7 @@ impl Session {
             return Ok(());
         };
 
+        // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
         let depth = self.settings.frame_depth();
         if self.settings.switches_role_for_trigger(role) {
             self.settings_editor().enter_frame(&[], Some(role))?;
