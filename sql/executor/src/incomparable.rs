@@ -17,7 +17,7 @@ use crate::{execution::Execution, hash_table::KeySet};
 
 /// The maximum number of sort keys that are kept in case a later record has different field types. Such a record is
 /// checked against these keys, so a conflict with a key beyond the limit goes unnoticed.
-const MAX_SIMILAR_KEYS: usize = 1024;
+const MAX_RETAINED_SORT_KEYS: usize = 1024;
 
 type SortValue<'a> = (&'a SortOrder, &'a Value);
 type OwnedSortKey = Vec<(SortOrder, Value)>;
@@ -57,6 +57,7 @@ impl IncomparableKeys {
         key: impl Iterator<Item = SortValue<'a>> + Clone,
         execution: &Execution,
     ) -> SqlResult<()> {
+        // Only records can hide an incomparable field, so other keys need no tracking.
         if !key.clone().any(|(order, value)| order.has_anonymous_rows || matches!(value, Value::Record(_))) {
             return Ok(());
         }
@@ -86,6 +87,8 @@ impl RecordKeyChecker {
             parts.find_map(|(index, (order, value))| Some((index, order, eval::incomparable_field(value)?)));
         let Some((index, order, (type_oid, leading_fields))) = first_unorderable else { return Ok(()) };
 
+        // Encode all that a comparison passes before it reaches that field. If the same bytes have occurred before, the
+        // comparison of those two keys would reach it.
         let mut prefix = sort.to_le_bytes().to_vec();
         for (order, value) in &key[..index] {
             order.encode(value, execution.runtime, &mut prefix)?;
@@ -101,6 +104,8 @@ impl RecordKeyChecker {
 
     /// Fails with 42804 if an earlier key equals `key` up to a field that has another type there.
     fn check_types(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+        // Only an anonymous record (`ROW(…)`) can vary in its field types, so the parts after the last one do not
+        // matter.
         let Some(last) = key.iter().rposition(|(order, _)| order.has_anonymous_rows) else { return Ok(()) };
         let key = &key[..=last];
 
@@ -109,7 +114,7 @@ impl RecordKeyChecker {
         if let Some(first_keys) = &mut self.first_keys
             && rows.all(|(place, (_, value))| self.shapes.agrees(place, value))
         {
-            if first_keys.len() < MAX_SIMILAR_KEYS {
+            if first_keys.len() < MAX_RETAINED_SORT_KEYS {
                 first_keys.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
             }
             return Ok(());
@@ -117,15 +122,21 @@ impl RecordKeyChecker {
 
         // The field types vary. The first time, catch up on the keys that were kept.
         for (sort, key) in self.first_keys.take().unwrap_or_default() {
-            self.add_prefixes(sort, &Vec::from_iter(key.iter().map(|(order, value)| (order, value))), execution)?;
+            self.check_and_add_typed_prefixes(
+                sort,
+                &Vec::from_iter(key.iter().map(|(order, value)| (order, value))),
+                execution,
+            )?;
         }
-        self.add_prefixes(sort, key, execution)
+        self.check_and_add_typed_prefixes(sort, key, execution)
     }
 
     /// Adds each record field of `key` to `typed_prefixes`. Fails if its prefix is there with another type.
-    fn add_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+    fn check_and_add_typed_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+        // Encode the key behind the id of its sort, and note the offset and type of each record field.
         let mut bytes = sort.to_le_bytes().to_vec();
         let mut fields = Vec::new();
+        // `row_fields` takes no runtime, and relies on the thread's current catalog.
         execution.runtime.activate();
         for (order, value) in key {
             if order.has_anonymous_rows {

@@ -25,7 +25,7 @@ pub struct Executor {
     root: Input,
     /// How many rows the caller will request. It is passed to the root operator when that starts, and is `None`
     /// afterwards.
-    pending_start: Option<Demand>,
+    initial_demand: Option<Demand>,
     /// What runs instead of `root` after [`Executor::make_reversible`].
     reversible_root: Option<Box<ReversibleNode>>,
     source: ResultSource,
@@ -63,7 +63,7 @@ impl Executor {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
         let root = Input::default();
         let source = ResultSource::Root;
-        Executor { plan, root, pending_start: Some(demand), reversible_root: None, source, state }
+        Executor { plan, root, initial_demand: Some(demand), reversible_root: None, source, state }
     }
 
     /// The plan that runs.
@@ -85,14 +85,14 @@ impl Executor {
         self.state.memo.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         if let Some(root) = &mut self.reversible_root {
-            return root.step(direction, self.pending_start.unwrap_or_default(), &mut execution);
+            return root.step(direction, self.initial_demand.unwrap_or_default(), &mut execution);
         }
 
         if direction == Direction::Backward {
             return Err(forward_only());
         }
 
-        if let Some(demand) = self.pending_start.take() {
+        if let Some(demand) = self.initial_demand.take() {
             self.root.rescan(demand);
         }
         match (&self.source, &*self.plan.root.kind) {

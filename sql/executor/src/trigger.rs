@@ -37,7 +37,7 @@ pub struct TriggerQueue {
     slots: Vec<QueuedTrigger>,
     /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in
     /// `statement_scopes`).
-    slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
+    slot_by_trigger: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     statement_scopes: Vec<StatementTriggerScope>,
     /// For each relation and operation, the index of the entry in `statement_scopes` whose transition tables currently
     /// collect the written rows.
@@ -64,7 +64,7 @@ impl TriggerQueue {
         TriggerQueue {
             events: EventQueue::new(spill),
             slots: Vec::new(),
-            slot_numbers: BTreeMap::new(),
+            slot_by_trigger: BTreeMap::new(),
             statement_scopes: Vec::new(),
             open_statement_scopes: BTreeMap::new(),
         }
@@ -73,6 +73,7 @@ impl TriggerQueue {
     /// Registers the start of a write to a relation. Returns whether the caller must fire the BEFORE STATEMENT
     /// triggers. It need not if another write with the same operation and relation has already fired them.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
+        // Writes of one kind to one relation form a round, which shares its statement triggers and transition tables.
         let next_round = self.statement_scopes.len();
         let round = *self.open_statement_scopes.entry((relation, triggers.operation as i16)).or_insert(next_round);
         let is_first = round == next_round;
@@ -109,10 +110,12 @@ impl TriggerQueue {
     ) -> SqlResult<()> {
         let relation = trigger.relation();
         let round = self.open_statement_scopes.get(&(relation, operation as i16)).copied();
-        let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
-            self.slots.push(QueuedTrigger { trigger: trigger.clone(), statement_scope: round, event_count: 0 });
-            self.slots.len() as u32 - 1
-        });
+        // An event may spill to disk, so it holds only a slot number that stands for its trigger and transition tables.
+        let slot =
+            *self.slot_by_trigger.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
+                self.slots.push(QueuedTrigger { trigger: trigger.clone(), statement_scope: round, event_count: 0 });
+                self.slots.len() as u32 - 1
+            });
         self.slots[slot as usize].event_count += 1;
 
         let deferral = match trigger.deferrable() {

@@ -36,6 +36,7 @@ impl Execution<'_> {
     pub fn open_cte(&mut self, cte: usize, demand: Demand) {
         let plan = &self.plan.ctes[cte];
         self.with_cte(cte, |execution, state| {
+            // Rows computed for other values of the outer query's columns are stale, so they are discarded.
             if state.outer.update(&plan.root, &plan.outer_columns, execution) {
                 state.rows.clear();
                 state.input.rescan(demand.loose());
@@ -60,8 +61,9 @@ impl Execution<'_> {
 
                 // The reader may be drawing sequence values for a batch of its own rows. That count does not apply
                 // to the rows that this query writes.
+                let unknown_count = 0;
                 let reader_nextval_calls =
-                    if plan.writes { Some(execution.backend.expect_nextval_calls(0)) } else { None };
+                    if plan.writes { Some(execution.backend.expect_nextval_calls(unknown_count)) } else { None };
                 let has_row = state.input.next(&plan.root, execution);
                 if let Some(count) = reader_nextval_calls {
                     execution.backend.expect_nextval_calls(count);

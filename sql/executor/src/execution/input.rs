@@ -126,6 +126,7 @@ impl Input {
             .prefetch_node(node, execution, demand);
     }
 
+    /// Fetches the next row from the input's operator. First creates or restarts the operator if that is pending.
     #[inline]
     fn advance(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         let operator = self.operator.get_or_insert_with(|| (execution.state.create_operator)(node));

@@ -23,6 +23,7 @@ pub(super) struct SubplanState {
 }
 
 impl Execution<'_> {
+    /// Returns the value of the subquery `id` for the current row of the outer query.
     pub(super) fn evaluate_subplan(&mut self, id: SubplanId) -> SqlResult<Value> {
         let plan = self.plan;
         let index = id.0 as usize;
@@ -35,7 +36,10 @@ impl Execution<'_> {
 }
 
 impl SubplanState {
+    /// Returns the subquery's value: the cached one if it is still valid, or else a newly computed one.
     fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
+        // The cache is stale if the outer columns that the subquery reads have changed. A volatile subquery that reads
+        // such columns (`reruns`) never uses it.
         if self.outer.update(&plan.root, &plan.outer_columns, execution) || plan.reruns {
             self.value = None;
             self.rows = None;
@@ -53,6 +57,8 @@ impl SubplanState {
             return Ok(value.clone());
         }
 
+        // A serial number tells this outer row from others with equal values, so that volatile results inside the
+        // subquery are not reused for them.
         let row = execution.number_outer_row();
         execution.for_outer_row(row, &plan.row_columns, |execution| self.compute(plan, execution))
     }
@@ -64,8 +70,11 @@ impl SubplanState {
 
         let value = match &plan.kind {
             // These kinds compare with a value of the outer row, so they keep their rows instead of a result.
-            SubplanKind::Any(test) => return self.evaluate_any_all(plan, test, true, execution),
-            SubplanKind::All(test) => return self.evaluate_any_all(plan, test, false, execution),
+            SubplanKind::Any(test) | SubplanKind::All(test) => {
+                // One true row decides ANY, and one false row decides ALL.
+                let decisive = matches!(plan.kind, SubplanKind::Any(_));
+                return self.evaluate_any_all(plan, test, decisive, execution);
+            }
             SubplanKind::RowCompare(test) => return self.compare_row(plan, test, execution),
             SubplanKind::Hashed(keys) => return self.probe(plan, keys, execution),
             SubplanKind::Exists => Value::Bool(self.input.next(&plan.root, execution)?),
@@ -88,13 +97,15 @@ impl SubplanState {
 
         let mut values = Vec::new();
         let mut bytes = 0;
-        let mut reserved_for_bytes = 0;
+        let mut checked_bytes = 0;
         while self.input.next(&plan.root, execution)? {
             let value = execution.get(plan.output[0]);
             bytes += size_of::<Value>() + eval::value_bytes(value);
-            if bytes >= reserved_for_bytes + CHECK_INTERVAL_BYTES {
+            // `reserve` only tests the total size against the memory limit, and keeps no account. So it is repeated as
+            // the array grows.
+            if bytes >= checked_bytes + CHECK_INTERVAL_BYTES {
                 execution.runtime.host().reserve(2 * bytes)?;
-                reserved_for_bytes = bytes;
+                checked_bytes = bytes;
             }
             values.push(value.clone());
         }
@@ -179,6 +190,7 @@ impl SubplanState {
     fn probe(&mut self, plan: &Subplan, keys: &[JoinKey], execution: &mut Execution) -> SqlResult<Value> {
         let key = &mut self.record;
         let spill = &execution.state.spill;
+        // `complete` has the subquery's keys without a NULL field, and `partial` those with one.
         let (complete, partial) = self.keys.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
 
         // Only the first probe finds rows here: it fills the sets.
@@ -203,7 +215,9 @@ impl SubplanState {
 
         // A NULL field could stand for any value, so a hash lookup cannot find these keys.
         let may_equal = |other: &[u8]| {
-            fields(key).zip(fields(other)).all(|(left, right)| left.is_empty() || right.is_empty() || left == right)
+            split_key_fields(key)
+                .zip(split_key_fields(other))
+                .all(|(left, right)| left.is_empty() || right.is_empty() || left == right)
         };
         let is_unknown = partial.any(may_equal)? || (!is_complete && complete.any(may_equal)?);
         Ok(if is_unknown { Value::Null } else { Value::Bool(false) })
@@ -232,7 +246,7 @@ fn encode_fields(
 }
 
 /// Splits a key from [`encode_fields`] into its fields. An empty field is NULL.
-fn fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn split_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
         let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

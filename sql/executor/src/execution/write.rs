@@ -84,6 +84,7 @@ impl CarriedKeys {
             carried_keys.append(keys);
         }
 
+        // The first statement's buffer size is the baseline against which the transaction's growth is measured.
         let bytes = session.reader.main().write_bytes();
         let (_, bytes_at_first_statement) = self.first_statement.get_or_insert((session, bytes));
         if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_BYTES {
@@ -96,7 +97,8 @@ impl CarriedKeys {
     /// duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
         let Some((session, _)) = self.first_statement.take() else { return Ok(()) };
-        backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_keys), false))?
+        let at_commit = false;
+        backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_keys), at_commit))?
     }
 }
 
@@ -116,6 +118,8 @@ impl WriteSession {
                 // No other transaction can see this table, so its keys need no locks.
                 ConflictCheck::Read
             } else if at_commit && !target.table.has_opaque_unique_keys() {
+                // The commit reports a duplicate from the stored key alone. That rules out opaque keys: with a
+                // nondeterministic collation, the stored key lacks the text for the error.
                 ConflictCheck::AtCommit
             } else {
                 ConflictCheck::Locked(&constraints.locking)
@@ -185,6 +189,7 @@ impl Execution<'_> {
         Ok(())
     }
 
+    /// Checks the rows of `events` against their exclusion constraints. Fails with 23P01 for a conflict.
     fn check_exclusions(&mut self, events: Vec<Event>) -> SqlResult<()> {
         let session = self.write_session()?;
         let settings = self.backend.settings();
@@ -192,7 +197,8 @@ impl Execution<'_> {
 
         // A duplicate key whose check was left to the commit takes precedence over this error.
         if result.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
-            self.verify_keys(false)?;
+            let at_commit = false;
+            self.verify_keys(at_commit)?;
         }
         result
     }
@@ -213,6 +219,7 @@ impl Execution<'_> {
             // The session is fetched anew for each step, because locking tables replaces it.
             let session = self.write_session()?;
             let queue = self.trigger_queue();
+            // The enforcer runs the checks that it can do itself, and returns when a step needs the executor.
             match backend.wait(session.integrity().advance(&mut queue.events, &settings))? {
                 Ok(None) => return Ok(()),
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
@@ -225,7 +232,8 @@ impl Execution<'_> {
                 Err(error)
                     if [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.sqlstate) =>
                 {
-                    return self.verify_keys(false).and(Err(error));
+                    let at_commit = false;
+                    return self.verify_keys(at_commit).and(Err(error));
                 }
                 Err(error) => return Err(error),
             }

@@ -31,6 +31,7 @@ impl Operator for AppendState {
     fn rescan(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.inputs.resize_with(node.branches.len(), Input::default);
         self.pending_branches = prune_branches(&node, execution)?;
+        // The branches are taken from the end, so the first must come last.
         self.pending_branches.reverse();
         for branch in &self.pending_branches {
             self.inputs[*branch].rescan(demand);

@@ -36,6 +36,7 @@ pub(crate) fn open(
     execution: &mut Execution,
     export: Option<bytes::Bytes>,
 ) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
+    // The engine reads storage as it is, and cannot add or hide the rows in which that differs from the snapshot.
     if execution.state.reader.needs_corrections() {
         return Ok(None);
     }
@@ -65,6 +66,8 @@ impl Operator for ColumnarState {
         self.remaining_batch = None;
         self.chunk_rows = 0;
 
+        // The engine may decline the query, when it is opened or when it starts. The row-at-a-time plan then runs
+        // instead.
         if !self.uses_fallback_plan
             && let Some(mut run) = open(&node, execution, None)?
         {
@@ -93,6 +96,7 @@ impl Operator for ColumnarState {
                 return Ok(false);
             };
 
+            // Convert only a slice of the Arrow batch, so that the values stay in the CPU cache.
             let rows = batch.num_rows().min(CHUNK_ROWS);
             let columns = batch.columns().iter().zip(run.column_types());
             self.chunk = columns

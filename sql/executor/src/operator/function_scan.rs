@@ -49,7 +49,9 @@ impl SetReturningCalls {
     pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
         self.calls.clear();
         for call in calls {
-            self.calls.push((CallRows::start(call, false, &mut self.row, execution)?, false));
+            let stores_rows = false;
+            let has_ended = false;
+            self.calls.push((CallRows::start(call, stores_rows, &mut self.row, execution)?, has_ended));
         }
         Ok(())
     }
@@ -67,7 +69,8 @@ impl SetReturningCalls {
                 Some((CallRows::Stored(store, _), _)) if runs_once => CallRows::Stored(store, RecordCursor::default()),
                 _ => CallRows::start(call, runs_once, &mut self.row, execution)?,
             };
-            self.calls.push((rows, false));
+            let has_ended = false;
+            self.calls.push((rows, has_ended));
         }
         Ok(())
     }

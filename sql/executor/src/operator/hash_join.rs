@@ -45,7 +45,7 @@ pub(super) struct HashJoinState {
     phase: Phase,
     /// Whether the outer registers (value slots) hold a row that was fetched before the build and has not probed the
     /// table yet.
-    has_first_row: bool,
+    has_prefetched_outer_row: bool,
     has_match: bool,
     key: Vec<u8>,
 }
@@ -66,8 +66,8 @@ impl Operator for HashJoinState {
         // unnecessary.
         let fetches_outer_first = !emits_unmatched_inner(&node)
             && (emits_unmatched_outer(&node) || node.outer.estimate.startup < node.inner.estimate.total);
-        self.has_first_row = fetches_outer_first && self.outer.next(&node.outer, execution)?;
-        if fetches_outer_first && !self.has_first_row {
+        self.has_prefetched_outer_row = fetches_outer_first && self.outer.next(&node.outer, execution)?;
+        if fetches_outer_first && !self.has_prefetched_outer_row {
             return Ok(());
         }
 
@@ -76,6 +76,8 @@ impl Operator for HashJoinState {
         let is_plain =
             |key: &JoinKey| eval::as_column(key.inner.expr()).is_some_and(|column| node.inner.output.contains(&column));
         let source = if node.keys.iter().all(is_plain) { &node.inner } else { node.header };
+        // Rebuild the table only if the outer columns that it depends on have changed. A reused table must forget the
+        // last run's matches.
         if self.outer_value_tracker.update(source, &source.outer_columns, execution) {
             self.build(&node, execution)?;
             execution.record(node.header, |metrics| metrics.has_spilled |= self.partitions.is_some());
@@ -129,7 +131,7 @@ impl Operator for HashJoinState {
                     }
                 }
                 Phase::UnmatchedInner(_) => {
-                    if !self.load_chunk(&node, execution)? {
+                    if !self.load_next_inner_chunk(&node, execution)? {
                         return Ok(false);
                     }
                     self.phase = Phase::Outer;
@@ -176,6 +178,7 @@ impl HashJoinState {
         let mut outer = new_files();
         let mut record = Vec::new();
 
+        // Equal keys hash to the same partition on both sides, so each pair of files can be joined on its own.
         let mut write = |files: &mut [RecordStore], key: &[u8], side: &[ColumnId], execution: &Execution| {
             let mut hasher = DefaultHasher::new();
             hasher.write(key);
@@ -196,18 +199,19 @@ impl HashJoinState {
             write(&mut inner, &self.key, &node.inner.output, execution)?;
         }
 
-        while std::mem::take(&mut self.has_first_row) || self.outer.next(&node.outer, execution)? {
+        // Then the outer side, starting with the row that was fetched before the build, if any.
+        while std::mem::take(&mut self.has_prefetched_outer_row) || self.outer.next(&node.outer, execution)? {
             encode_key(node, |key| &key.outer, &mut self.key, execution)?;
             write(&mut outer, &self.key, &node.outer.output, execution)?;
         }
 
         self.partitions = Some(inner.into_iter().zip(outer).map(Partition::new).collect());
-        self.load_chunk(node, execution).map(drop)
+        self.load_next_inner_chunk(node, execution).map(drop)
     }
 
     /// Refills the hash table with the next chunk of the inner rows that were spilled to disk. Returns `false` if none
     /// is left.
-    fn load_chunk(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
+    fn load_next_inner_chunk(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
         let Some(partitions) = &mut self.partitions else { return Ok(false) };
         self.table = JoinTable::default();
         // The current partition is done once its last chunk has been joined.
@@ -222,6 +226,7 @@ impl HashJoinState {
             let (key, row) = unpack(record)?;
             execution.tick()?;
             execution.deserialize(&node.inner.output, row)?;
+            // A full table ends this chunk. The partition's remaining rows form the next one.
             if !self.table.insert(key, &node.inner.output, execution) {
                 return Ok(true);
             }
@@ -233,6 +238,7 @@ impl HashJoinState {
     /// Loads the next outer row, from the current partition if the join has spilled. Returns the phase that follows.
     fn next_outer(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<Phase> {
         let end = Ok(Phase::UnmatchedInner(0));
+        // Nothing can match an empty table, so the outer rows need not be read.
         if self.table.rows.is_empty() && !emits_unmatched_outer(node) {
             return end;
         }
@@ -248,7 +254,7 @@ impl HashJoinState {
             return Ok(Phase::Probe(if is_done { None } else { self.table.first_row(key) }));
         }
 
-        if !std::mem::take(&mut self.has_first_row) && !self.outer.next(&node.outer, execution)? {
+        if !std::mem::take(&mut self.has_prefetched_outer_row) && !self.outer.next(&node.outer, execution)? {
             return end;
         }
 
@@ -316,6 +322,7 @@ struct JoinTable {
 impl JoinTable {
     /// Adds the current row. Returns `false` if the table has thereby exceeded its memory.
     fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
+        // Rows with equal keys form a linked list in insertion order. Append the row to its key's list.
         let row = self.rows.len();
         let (key, is_new) = self.keys.insert(key);
         if is_new {

@@ -42,7 +42,7 @@ pub(super) struct LockRowsState {
     spare_rows: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
     /// row's key, so the newest version of the row must then be read.
-    has_waited: bool,
+    has_waited_for_key_share: bool,
 }
 
 impl Operator for LockRowsState {
@@ -58,6 +58,8 @@ impl Operator for LockRowsState {
             _ => 0,
         };
 
+        // SKIP LOCKED may read spare rows beyond those wanted, so that rows locked by others cost no further round
+        // trips.
         self.spare_rows = 0;
         if node.read_ahead == LockReadAhead::Always
             && let Some(table) = node.tables.first().and_then(|table| table.members.values().next())
@@ -73,6 +75,8 @@ impl Operator for LockRowsState {
     fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
+            // Lock several rows in one request where possible. `lock_current` uses those results, or else locks its row
+            // itself.
             if self.lock_results.is_empty() && self.spare_rows > 0 {
                 self.lock_first_free(&node, &session, execution)?;
             } else if self.lock_results.is_empty() && self.rows_wanted > 1 {
@@ -114,7 +118,8 @@ impl LockRowsState {
         self.rows.fill(&node.input, execution, BATCH_ROWS.min(limit + self.spare_rows));
         self.rows.check_interruption()?;
 
-        let keys = Vec::from_iter((0..self.rows.len()).map_while(|row| self.batch_key(node, table, row, session)));
+        let keys =
+            Vec::from_iter((0..self.rows.len()).map_while(|row| self.key_for_batched_lock(node, table, row, session)));
         let rows =
             execution.wait(session.reader.main().lock_first_free(&keys, limit, &lock_request(table, session)))?;
 
@@ -127,10 +132,18 @@ impl LockRowsState {
     }
 
     /// Returns the key that the buffered row at index `row` has in `table`, if a batched request can lock it.
-    fn batch_key(&self, node: &LockRows, table: &LockedTable, row: usize, session: &WriteSession) -> Option<Bytes> {
+    fn key_for_batched_lock(
+        &self,
+        node: &LockRows,
+        table: &LockedTable,
+        row: usize,
+        session: &WriteSession,
+    ) -> Option<Bytes> {
         let value = |column| self.rows.value(&node.input, row, column);
         let (oid, key) = row_address(value(table.row.table_oid), value(table.row.key))?;
         let txn = session.reader.txn(table.members.get(&oid)?.storage_id);
+        // A deleted row that only the snapshot still sees cannot be locked. Nor can a row in another KV transaction,
+        // since a request serves only one.
         (!is_dead(&key) && std::ptr::eq(txn, session.reader.main())).then_some(key)
     }
 
@@ -139,12 +152,13 @@ impl LockRowsState {
         let count = self.rows_wanted.min(self.batch_size as u64) as usize;
         self.rows.fill(&node.input, execution, count);
 
+        // `lock_results` has one entry for each table of each row. Remember which entry each request answers.
         let txn = session.reader.main();
         let mut requests = Vec::new();
         let mut result_indexes = Vec::new();
         let result_count = self.rows.len().min(count) * node.tables.len();
         for (result_index, table) in (0..result_count).zip(node.tables.iter().cycle()) {
-            if let Some(key) = self.batch_key(node, table, result_index / node.tables.len(), session) {
+            if let Some(key) = self.key_for_batched_lock(node, table, result_index / node.tables.len(), session) {
                 requests.push((key, lock_mode(table)));
                 result_indexes.push(result_index);
             }
@@ -156,6 +170,8 @@ impl LockRowsState {
             return Ok(());
         }
 
+        // SKIP LOCKED passes over locked rows. Otherwise the request stops at the first, because holding later rows
+        // while waiting for it could deadlock.
         let rows = match &node.tables[..] {
             [only] if only.wait == WaitPolicy::Skip => {
                 let keys: Vec<Bytes> = requests.into_iter().map(|(key, _)| key).collect();
@@ -200,12 +216,20 @@ impl LockRowsState {
                 continue;
             }
 
+            // The row is deleted, and only this snapshot still sees it, so it cannot be locked.
             if is_dead(&key) {
                 return Err(concurrent_change());
             }
 
             let lock = lock_request(table, session);
-            let version = execution.wait(lock_row(session, member, &key, &lock, batch_result, &mut self.has_waited))?;
+            let version = execution.wait(lock_row(
+                session,
+                member,
+                &key,
+                &lock,
+                batch_result,
+                &mut self.has_waited_for_key_share,
+            ))?;
             match version {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
@@ -229,12 +253,12 @@ async fn lock_row(
     key: &Bytes,
     lock: &RowLock,
     mut batch_result: Option<LockedRow>,
-    has_waited: &mut bool,
+    has_waited_for_key_share: &mut bool,
 ) -> SqlResult<RowVersion> {
     let txn = session.reader.txn(table.storage_id);
     let locking = &session.constraints.locking;
     let keys = std::slice::from_ref(key);
-    // FOR KEY SHARE first tries without waiting, to learn whether it has to wait; see `has_waited`.
+    // FOR KEY SHARE first tries without waiting, to learn whether it has to wait; see `has_waited_for_key_share`.
     if batch_result.is_none()
         && lock.mode == RowLockMode::KeyShare
         && lock.on_locked != OnLocked::Skip
@@ -242,16 +266,18 @@ async fn lock_row(
     {
         batch_result =
             txn.lock_rows(keys, &locking.request(lock.mode, OnLocked::Skip)).await?.pop().filter(|row| !row.skipped);
-        *has_waited |= batch_result.is_none();
+        *has_waited_for_key_share |= batch_result.is_none();
     }
 
     let mut row = match batch_result {
         Some(row) => row,
         None => txn.lock_rows(keys, lock).await.map_err(|error| lock_error(table, error))?.pop().unwrap_or_default(),
     };
+    // The write buffer knows of this transaction's changes to the row that the store has not received yet.
     row.own_change = txn.own_change(key).unwrap_or(row.own_change);
 
-    if *has_waited && known_version(txn.read_ts().await?, &row).is_none() {
+    // After a wait, another transaction's change may have affected the row's key, so the newest version is needed.
+    if *has_waited_for_key_share && known_version(txn.read_ts().await?, &row).is_none() {
         locking.newer_version(txn, table, key, row, lock).await
     } else {
         locking.version(txn, table, key, row, lock).await
@@ -261,10 +287,12 @@ async fn lock_row(
 /// Returns whether the session has changed a row of an unpublished table since the statement of `txn` began. Each
 /// statement writes such a table through a KV transaction of its own, unless an enclosing statement writes it too.
 async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
+    // If this KV transaction may have written the row, its own record of changes has the answer.
     if txn.has_spilled() || txn.own(key).is_some() {
         return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
     }
 
+    // Otherwise another statement's KV transaction may have. Look for a write committed after this one's snapshot.
     let now = txn.at_fresh_snapshot();
     let range = KeyRange::new(key.clone(), prefix_end(key));
     let mut changes = now.changed_since(txn, range).await?;

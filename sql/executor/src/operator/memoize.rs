@@ -82,6 +82,7 @@ impl Operator for MemoizeState {
             self.mode = CacheMode::Bypass;
         }
 
+        // If the memory pool refuses the grown cache, drop it all and let the rest of this run pass uncached.
         let bytes = cache.keys.bytes()
             + cache.value_bytes
             + cache.values.capacity() * size_of::<Value>()

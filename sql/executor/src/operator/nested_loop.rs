@@ -56,6 +56,7 @@ impl Operator for NestedLoopState {
 
     fn next(&mut self, node: NodeRef<NestedLoop>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
+            // Between outer rows: fetch the next one, and restart the inner side for it.
             if self.has_match.is_none() {
                 if !self.next_outer(&node, execution)? {
                     return Ok(false);
@@ -65,6 +66,7 @@ impl Operator for NestedLoopState {
                 self.has_match = Some(false);
             }
 
+            // The inner side has ended. A left or anti join now emits an outer row that had no match.
             if !self.next_inner(&node, execution)? {
                 let is_unmatched = self.has_match.take() == Some(false);
                 if is_unmatched && matches!(node.join_type, JoinType::Left | JoinType::Anti) {
@@ -105,6 +107,7 @@ impl NestedLoopState {
             return self.outer.next(&node.outer, execution);
         }
 
+        // An error met while reading ahead is raised only after the rows before it have been returned.
         if self.batch_rows == 0 && self.outer_error.is_none() {
             self.outer_error = self.read_batch(node, execution).err();
         }

@@ -43,6 +43,7 @@ impl Operator for ProjectState {
     }
 
     fn next(&mut self, node: NodeRef<Project>, execution: &mut Execution) -> SqlResult<bool> {
+        // Reading ahead tells how many rows follow, so that `nextval` can fetch all their values in one request.
         if let Some(batch) = &mut self.batch {
             batch.fill(&node.input, execution, BATCH_ROWS);
             if !batch.next(&node.input, execution)? {

@@ -63,8 +63,10 @@ impl ReversibleNode {
         let reversible = |input: &Node| Self::new(input, kept_bytes, space);
         let stored = |node: Node| Self::Stored(Box::new(MaterializedNode::new(node, kept_bytes, space)));
         match &*node.kind {
+            // Without volatile calls a node always gives the same rows, so they are computed once and stored.
             _ if !node.repeats_volatile_calls() => stored(node.clone()),
             NodeKind::Scan(_) | NodeKind::SystemScan(_) => {
+                // Store the scan's rows, and test only its volatile conditions again at each step.
                 let (scan, conditions) = split_volatile_filter(node.clone());
                 Self::Filter { input: Box::new(stored(scan)), conditions }
             }
@@ -202,6 +204,7 @@ fn split_volatile_filter(mut node: Node) -> (Node, Vec<Scalar>) {
     let first_volatile = filter.iter().position(may_be_volatile).unwrap_or(filter.len());
     let conditions = filter.split_off(first_volatile);
 
+    // The conditions now run above the scan, and may read any of its columns.
     node.output.retain(|column| !columns.contains(column));
     node.output.extend(columns);
     (node, conditions)
@@ -238,6 +241,7 @@ impl MaterializedNode {
         }
     }
 
+    /// Moves one row in `direction` and loads it, from the stored rows or else the node. `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         let count = self.discarded_rows + self.older_rows.len() + self.newer_rows.len();
         self.position = position_after_step(self.position, direction, count);
@@ -321,12 +325,14 @@ impl ReversibleLimit {
         }
     }
 
+    /// Moves one row in `direction` within OFFSET and LIMIT. Returns `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         let bounds = match self.bounds {
             Some(bounds) => bounds,
             None => *self.bounds.insert(limit::evaluate_offset_limit(&self.node, execution)?),
         };
         let demand = limit::input_demand(&self.node, bounds, demand);
+        // A volatile limit may be higher after a rewind, so the input must not treat it as a hard limit.
         let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
 
         // There is no row before the first, under LIMIT 0, or further beyond an edge.
@@ -418,6 +424,7 @@ pub(crate) struct ReversibleAppend {
 }
 
 impl ReversibleAppend {
+    /// Moves one row in `direction`, on to the adjacent branch when one ends. Returns `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         if self.branches.is_none() {
             self.branches = Some(append::prune_branches(&self.node, execution)?);

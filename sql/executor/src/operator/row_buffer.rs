@@ -175,6 +175,7 @@ impl RowBuffer {
             execution.set(*register, value);
         }
 
+        // Code that compares `ctid`s would take the changed row for the old one.
         if keeps_ctid && has_changed {
             return Err(concurrent_change());
         }

@@ -44,6 +44,7 @@ impl Operator for SortState {
                 return execution.deserialize(&node.header.output, row).map(|()| true);
             }
 
+            // This batch is used up. An incremental sort has another if it has read that batch's first row.
             self.sorter = None;
             if self.lookahead.is_some() {
                 self.sort_batch(node, execution)?;
@@ -90,6 +91,7 @@ impl SortState {
             }
 
             execution.encode_key(&node.keys, &mut key)?;
+            // The row begins a new group of the presorted keys, so it is saved for the next batch.
             if !key.starts_with(&last_group_prefix) {
                 execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
                 break;

@@ -17,7 +17,7 @@ use super::CachedQuery;
 /// The votes needed to switch to the generic plan. Each execution adds a vote if the generic plan is as good as its
 /// custom plan, and removes one otherwise. The first execution does not vote, so five custom plans run, as in
 /// PostgreSQL.
-const VOTES_FOR_GENERIC: u32 = 4;
+const VOTES_FOR_GENERIC_PLAN: u32 = 4;
 
 /// How a statement with parameters chooses its plan. The first three are the values of the setting `plan_cache_mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub(super) struct PlanHistory {
     lacks_generic_plan: bool,
     has_run: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
-    /// [`VOTES_FOR_GENERIC`], the generic plan is used.
+    /// [`VOTES_FOR_GENERIC_PLAN`], the generic plan is used.
     generic_plan_score: u32,
 }
 
@@ -141,6 +141,7 @@ impl CachedQuery {
         // Do not hold the mutex during planning, which may block and may even run this same statement.
         let mut history = self.plans.lock().clone();
         let mut statistics = history.generic.iter().flat_map(|plan| &plan.statistics);
+        // Other settings or new statistics invalidate both the generic plan and the votes on it.
         if history.settings != settings
             || statistics.any(|(table, version)| maker.statistics_version(table) != *version)
         {
@@ -149,7 +150,7 @@ impl CachedQuery {
         }
 
         let uses_generic = match mode {
-            PlanCacheMode::Auto => history.generic_plan_score >= VOTES_FOR_GENERIC,
+            PlanCacheMode::Auto => history.generic_plan_score >= VOTES_FOR_GENERIC_PLAN,
             PlanCacheMode::GenericByKeys => history.generic.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
             PlanCacheMode::ForceGeneric => true,
             PlanCacheMode::ForceCustom => false,
@@ -197,11 +198,13 @@ impl CachedQuery {
         let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
 
         let mut history = self.plans.lock();
+        // A private plan has a constant that a user's function computed, possibly from one session's state.
         if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
             history.lacks_generic_plan = true;
         } else if history.settings == settings {
             history.generic = Some(Arc::clone(&plan));
-            history.generic_plan_score = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC } else { 0 };
+            // A plan that reads only by unique keys suits all parameters, and so needs no votes.
+            history.generic_plan_score = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC_PLAN } else { 0 };
         }
         Ok(plan)
     }

@@ -71,6 +71,7 @@ impl CachedQuery {
     /// Fails with 42809 if the statement modifies a materialized view.
     pub fn new(statement: Statement, text: Arc<str>, catalog: &Arc<CatalogSnapshot>) -> SqlResult<Arc<Self>> {
         let query = statement.query();
+        // The lock mode depends on whether a table is written, has its rows locked, or is only read.
         let parts = query.ctes.iter().filter(|cte| cte.write.is_some()).map(|cte| &*cte.query).chain([query]);
         let written_oids = Vec::from_iter(parts.filter_map(|part| Some(part.write.as_ref()?.table)));
         let row_locked_oids = statement.locked_tables();
@@ -97,6 +98,7 @@ impl CachedQuery {
             } else {
                 Mode::AccessShare
             };
+            // Reading a materialized view without data fails only at execution, so it is just noted here.
             if mode != Mode::RowExclusive && table.check_populated().is_err() {
                 unpopulated_view = Some(Arc::clone(table));
             }
@@ -131,6 +133,8 @@ impl CachedQuery {
     /// [`CachedQuery::column_types`] does not count.
     pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
         let cursor_query = self.for_cursor.get_or_init(|| {
+            // WHERE CURRENT OF finds the row by its primary key if it can, so the query must also output the key's
+            // columns.
             let key_positions = self.cursor_key_table().map(|table| {
                 Vec::from_iter(
                     table.key.iter().filter_map(|key| table.visible().position(|(position, _)| position == *key)),
@@ -140,6 +144,7 @@ impl CachedQuery {
             CachedQuery::new(statement, Arc::clone(&self.text), &self.catalog).ok()
         });
 
+        // The derived query is used by the same sessions, so it must not cache one session's plans either.
         if self.is_shared.load(Ordering::Relaxed)
             && let Some(query) = cursor_query
         {

@@ -12,9 +12,9 @@ use table::write::speculation;
 use super::{CachedPlan, CachedQuery};
 
 /// A statement that is expected to write or return more rows than this does not speculate.
-const MAX_ROWS: f64 = 256.0;
+const MAX_SPECULATIVE_ROWS: f64 = 256.0;
 /// A plain read does not speculate if its estimated time is above this, in microseconds.
-const MAX_READ_COST: f64 = 1000.0;
+const MAX_SPECULATIVE_READ_COST: f64 = 1000.0;
 /// The built-in VOLATILE functions whose calls leave no trace in a run that is undone.
 const UNDOABLE_FUNCTIONS: [&str; 7] =
     ["clock_timestamp", "currval", "gen_random_uuid", "lastval", "nextval", "random", "timeofday"];
@@ -32,8 +32,11 @@ impl CachedPlan {
     ) -> Option<u64> {
         let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
 
+        // A speculative run saves round trips, but may be undone and repeated. So it must be short, and must call
+        // nothing whose effects outlast it.
         let estimate = &self.plan.root.estimate;
-        let is_long_read = !takes_locks && (estimate.rows > MAX_ROWS || estimate.total > MAX_READ_COST);
+        let is_long_read =
+            !takes_locks && (estimate.rows > MAX_SPECULATIVE_ROWS || estimate.total > MAX_SPECULATIVE_READ_COST);
         if is_long_read
             || !speculation::saves_round_trips(client, takes_locks, tables())
             || tables().any(|table| table.family.callable.has_session_expression())
@@ -64,6 +67,7 @@ impl CachedPlan {
         if !needs_rounds {
             return None;
         }
+        // The shape and the functions identify the statement for `admit`, which has the last word.
         let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
         speculation::admit(client, tables().next()?, (shape, query.statement().function_oids()))
     }
@@ -72,11 +76,14 @@ impl CachedPlan {
 /// Returns whether the statement's functions only compute values. If a user's function calls into the session all the
 /// same, that ends the run ([`kv::Txn::forbid_speculation`]).
 fn has_undoable_calls(statement: &Statement) -> bool {
+    // `tree::function` looks in the thread's current catalog, which must be the statement's to have its user-defined
+    // functions.
     if statement.calls_users() {
         statement.recall_functions();
     }
 
     statement.function_oids().iter().all(|oid| {
+        // `asks` is true for a function that can run only in a session.
         let Some(tree::Function { name, volatility, asks, .. }) = tree::function(*oid) else { return false };
         let is_user_defined = oids::object_of(*oid).is_some();
         let is_volatile = matches!(volatility, Volatility::Volatile);
@@ -92,12 +99,13 @@ fn has_undoable_calls(statement: &Statement) -> bool {
 
 /// Returns whether a write is short, and neither it nor its foreign keys' actions run a user's code.
 fn may_speculate(write: &ModifyTable, catalog: &CatalogSnapshot) -> bool {
+    // A foreign key action writes the tables that it locks in RowExclusive mode.
     let runs_code = |(id, mode): (u32, Mode)| {
         let needs_session = catalog.by_id(id).is_none_or(|table| table.family.callable.has_session_expression());
         mode == Mode::RowExclusive && (needs_session || catalog.has_triggers(id) || catalog.has_rules(id))
     };
     let mut action_tables = write.relation.tables().flat_map(|table| catalog.reached_from(table.id));
-    write.input.estimate.rows <= MAX_ROWS
+    write.input.estimate.rows <= MAX_SPECULATIVE_ROWS
         && write.relation.table.is_some()
         && !write.effects.has_triggers
         && !(write.effects.queues_events && action_tables.any(runs_code))

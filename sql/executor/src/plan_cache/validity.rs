@@ -43,6 +43,7 @@ impl CachedQuery {
     /// Returns whether everything that the statement depends on is the same in `now` as when it was analysed.
     fn has_same_dependencies(&self, now: &CatalogSnapshot) -> bool {
         let before = &*self.catalog;
+        // Another search path or other roles may change what any name means, or what is allowed.
         if before.searched() != now.searched() || before.roles() != now.roles() {
             return false;
         }

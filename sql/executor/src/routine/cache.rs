@@ -75,7 +75,8 @@ pub(super) struct PreparedStatement {
 
 impl PreparedStatement {
     pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
-        PreparedStatement::prepare(statement, false, runtime)
+        let is_dynamic = false;
+        PreparedStatement::prepare(statement, is_dynamic, runtime)
     }
 
     /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE. Fails with 42501 if a privilege is missing.
@@ -85,12 +86,14 @@ impl PreparedStatement {
 
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
+        // A SELECT with nothing but a select list is compiled here, and later runs without a plan.
         let expressions = if tree::is_select_list(query) {
             Some(query.targets.iter().map(compile).collect::<Result<Vec<_>>>()?)
         } else {
             None
         };
 
+        // A procedure may write, so its CALL counts as a writing command.
         let is_call = statement.function_oids().iter().any(|oid| {
             statement.catalog().function(*oid).is_some_and(|function| function.kind == FunctionKind::Procedure)
         });
@@ -124,6 +127,7 @@ impl RoutineCache {
 
     /// Returns the entry for the session's current catalog version, user and search path.
     pub(super) fn current_view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
+        // With a session, one `authority` object stands for a catalog version, user and search path together.
         let session = runtime.host().statements().zip(runtime.host().authority());
         let key = match &session {
             Some((_, authority)) => CatalogViewKey::Session(Arc::clone(authority)),
@@ -145,6 +149,7 @@ impl RoutineCache {
             return Ok(Rc::clone(&views[0]));
         }
 
+        // No entry matches, so create one. It replaces the least recently used if the cache is full.
         let catalog = match session {
             Some((session, authority)) => {
                 authority.role_names().install();

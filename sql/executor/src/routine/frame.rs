@@ -78,12 +78,14 @@ impl<'a> CallFrame<'a> {
         let runtime = self.runtime();
         if runtime.host().statements().is_some() {
             let view = self.routines.current_view(&runtime)?;
+            // A runtime is bound to one catalog, so a new catalog needs a new runtime.
             if !Arc::ptr_eq(&view.catalog, &self.view.borrow().catalog) {
                 self.runtime.replace(Rc::new(body_runtime(&runtime, &view, runtime.call_scope(), &self.routines)));
             }
             self.view.replace(view);
         }
 
+        // A nested statement may have replaced the thread's current catalog and types.
         self.runtime().activate();
         Ok(())
     }
@@ -124,6 +126,7 @@ impl<'a> CallFrame<'a> {
     pub(super) fn try_lock(&self, prepared: &PreparedStatement) -> Result<bool> {
         let runtime = self.runtime();
         runtime.host().interrupted()?;
+        // Only a VOLATILE function may write.
         if let Some(command) = prepared.writing_command {
             runtime.call_scope().check_writes(command)?;
         }
@@ -163,6 +166,7 @@ impl<'a> CallFrame<'a> {
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
         } else if runtime.host().statements().is_none() {
+            // There is no session, as in an index expression. The query can run only if it reads no table.
             let mut rows = detached::run(statement, parameters, &runtime)?;
             rows.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
             let count = rows.len() as u64;
@@ -174,6 +178,7 @@ impl<'a> CallFrame<'a> {
             self.session()?.execute(&prepared.nested, parameters, scope, limit, sink)?
         };
 
+        // The statement may have changed the catalog, the user or the search path.
         self.refresh().map(|()| count)
     }
 

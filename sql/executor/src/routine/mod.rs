@@ -39,7 +39,8 @@ pub fn install() {
 /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
 pub fn call_event_trigger(runtime: &Runtime<'_>, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
     let function = definition(runtime, function)?;
-    let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, false);
+    let may_commit = false;
+    let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, may_commit);
     let call = || plpgsql::run_event_trigger(&CallFrame::new(runtime, &scope)?, &function, [event.name(), tag]);
     with_settings(runtime, &function, call)
 }
@@ -107,7 +108,9 @@ impl<'a> Invocation<'a> {
     fn run_plpgsql(&self, runtime: &Runtime<'_>) -> Result<plpgsql::ResultSet> {
         run_in_frame(runtime, &self.function, |frame| {
             if is_do_block(&self.function) {
-                plpgsql::run_inline(frame, &self.function.source, false)
+                // The block's SQL was checked when the DO statement was analysed.
+                let checks_syntax = false;
+                plpgsql::run_inline(frame, &self.function.source, checks_syntax)
             } else {
                 plpgsql::run_function(frame, self.call(), self.arguments)
             }
@@ -128,12 +131,14 @@ impl Functions for UserFunctionExecutor {
         is_granted: bool,
     ) -> Result<Vec<Value>> {
         let function = definition(runtime, function)?;
+        // A function in another language, such as one of an extension, may have a built-in implementation.
         if !matches!(function.language, SQL | PLPGSQL)
             && let Some(values) = runtime.call_native(function.oid, types, arguments)
         {
             return values;
         }
 
+        // `is_granted` means that the EXECUTE privilege needs no check for this call.
         if !is_granted {
             check_execute(runtime, &function)?;
         }
@@ -153,6 +158,7 @@ impl Functions for UserFunctionExecutor {
         arguments: &[Value],
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
+        // Streaming needs a session. `None` makes the caller compute all values at once.
         let function = runtime.host().statements().and_then(|_| definition(runtime, function).ok());
         let Some(function) = function else { return Ok(None) };
 
@@ -167,7 +173,8 @@ impl Functions for UserFunctionExecutor {
             SQL if !is_in_from || call.function.options.settings.is_empty() => {
                 check_execute(runtime, &call.function)?;
                 let rows = run_in_frame(runtime, &call.function, |frame| {
-                    sql::start(frame, call.call(), call.arguments, true)
+                    let is_lazy = true;
+                    sql::start(frame, call.call(), call.arguments, is_lazy)
                 })?;
                 Box::new(SqlSetCall { function: call.function, rows })
             }
@@ -177,6 +184,7 @@ impl Functions for UserFunctionExecutor {
 
     fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query> {
         let function = definition(runtime, function).ok()?;
+        // `types` may end with the call's collation, which is no argument.
         let (argument_types, _) = pg::split_routine_collation(function.input_types.len(), types);
         if argument_types.len() != function.input_types.len() {
             return None;
@@ -189,6 +197,7 @@ impl Functions for UserFunctionExecutor {
 
         let frame = CallFrame::new(runtime, runtime.call_scope()).ok();
         let query = frame.and_then(|frame| sql::inlinable_body(&frame, call.call()));
+        // Analysing the body has replaced the thread's current catalog. Restore the caller's.
         runtime.activate();
         query
     }
@@ -204,7 +213,8 @@ impl Functions for UserFunctionExecutor {
             return trigger_functions::call(runtime, call);
         }
 
-        let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, false);
+        let may_commit = false;
+        let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, may_commit);
         scope.transition_tables = call_scope.transition_tables;
         run_call(runtime, &function, || plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call))
     }
@@ -215,8 +225,12 @@ impl Functions for UserFunctionExecutor {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
 
-        let scope = runtime.call_scope().for_function(false, false);
+        // The query is read-only, and cannot end the transaction.
+        let is_volatile = false;
+        let may_commit = false;
+        let scope = runtime.call_scope().for_function(is_volatile, may_commit);
         let result = StackGuard::run(|| CallFrame::new(runtime, &scope)?.run_parsed(query));
+        // The query has replaced the thread's current catalog. Restore the caller's.
         runtime.activate();
         result.map(|(columns, rows)| (columns.iter().map(|column| column.oid).collect(), rows))
     }

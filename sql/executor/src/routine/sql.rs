@@ -59,6 +59,7 @@ impl ResultShape {
         let mut record = match &self.composite_field_types {
             Some(types) => Box::new(Record::new(types.clone(), row)),
             None => match (row.into_iter().next().unwrap_or(Value::Null), &self.fields) {
+                // The only column is a record. Its fields must have the expected types, apart from domains.
                 (Value::Record(mut record), Some(fields)) => {
                     let base = |field: &ResultColumn| ResultColumn { oid: data_type::base(field.oid), ..field.clone() };
                     let returned = Vec::from_iter(record.types.iter().copied().map(data_type::base));
@@ -118,6 +119,7 @@ fn body_session(frame: &CallFrame<'_>, function: &pg::catalog::Function) -> Sess
 }
 
 impl SqlFunction {
+    /// Parses the function's body for one call's types. Its statements are analysed later, when each first runs.
     fn new(call: FunctionCall<'_>) -> Result<Self> {
         let function = Arc::clone(call.function);
         let (parsed_statements, count) = match &function.sql_body {
@@ -181,6 +183,7 @@ impl SqlFunction {
 
     /// Casts the columns of the last statement to the result.
     fn shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
+        // `is_packed` means that the query's columns are the fields of one composite result.
         let is_packed = analyzer.cast_result(self.call(), Some(query))?;
         let fields = if self.result == RECORD { analyzer.result_fields(self.call())? } else { None };
         let names = match &fields {
@@ -206,6 +209,8 @@ impl SqlFunction {
         let shape = if is_result { Some(self.shape(&mut analyzer, &mut query)?) } else { None };
         let analysis = frame.report(analyzer.compile(query))?;
 
+        // A literal such as `'today'` has just become a constant, which is valid only for the client's current
+        // statement.
         if self.function.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
             self.time_literal_read_at.set(Some(frame.runtime().statement_start()));
         }
@@ -250,6 +255,8 @@ pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> O
     }
 
     let statement = function.analyze(frame, 0).ok()?.0.into_single().ok()?;
+    // Inlining would lose a privilege error, a write or a row lock, and would freeze a time literal in the caller's
+    // plan.
     let is_plain = statement.privilege_error.is_none()
         && statement.writing_command().is_none()
         && !statement.locks_rows()
@@ -260,7 +267,8 @@ pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> O
 
 /// Runs the function. Returns its value, or all values of a set-returning function.
 pub(super) fn call(frame: &CallFrame<'_>, call: FunctionCall<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
-    let mut rows = start(frame, call, arguments, false)?;
+    let is_lazy = false;
+    let mut rows = start(frame, call, arguments, is_lazy)?;
     if call.function.returns_set {
         std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect()
     } else {

@@ -66,11 +66,13 @@ pub(super) fn inline_parameter_values(
     let session = frame.session_snapshot();
     let Some((parsed, range)) = inner_query(outer, &session.database)? else { return Ok(outer.text().to_owned()) };
 
+    // An error's position refers to the inner query, so it is shifted into the outer statement.
     let (mut query, values) = analyze(frame.analyzer(&view, &session), parsed.node()).map_err(|error| {
         let position = error.position().map(|position| position + range.start);
         error.with_position(position)
     })?;
 
+    // Replace each parameter by its value.
     let mut has_parameter = false;
     tree::visit_queries_mut(&mut query, &mut |query| {
         for expr in query.exprs_mut() {
@@ -87,6 +89,7 @@ pub(super) fn inline_parameter_values(
         return Ok(outer.text().to_owned());
     }
 
+    // Turn the query back into SQL, and splice it between the text before and after it.
     let query_text = Deparser::stored(&view.catalog).statement(&query, Rows::None);
     frame.runtime().activate();
     let (source, statement_range) = outer.source();

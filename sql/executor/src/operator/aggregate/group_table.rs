@@ -25,7 +25,7 @@ pub(super) struct GroupTable {
     key: Vec<u8>,
     record: Vec<u8>,
     /// Whether `key` and `record` hold the first row of the next group from `overflow`.
-    has_record: bool,
+    has_spilled_row: bool,
     incomparable: IncomparableKeys,
 }
 
@@ -40,7 +40,7 @@ impl GroupTable {
             position: 0,
             key: Vec::new(),
             record: Vec::new(),
-            has_record: false,
+            has_spilled_row: false,
             incomparable: IncomparableKeys::default(),
         }
     }
@@ -49,6 +49,8 @@ impl GroupTable {
     #[inline]
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
         execution.encode_group(&self.keys, &mut self.key)?;
+        // Encoded keys always compare, so PostgreSQL's errors for records that cannot be compared need a check of their
+        // own.
         self.incomparable.check_current(&self.keys, execution)?;
 
         // A full table still serves the groups that it has, but takes no new ones.
@@ -90,13 +92,13 @@ impl GroupTable {
 
         // Once the groups in memory are returned, the spilled ones follow, one at a time.
         if self.position == self.groups.count {
-            if !self.has_record {
-                self.read_record()?;
+            if !self.has_spilled_row {
+                self.read_spilled_row()?;
             }
-            if !self.has_record {
+            if !self.has_spilled_row {
                 return Ok(None);
             }
-            self.collect_group(node, row, execution)?;
+            self.aggregate_next_spilled_group(node, row, execution)?;
         }
 
         self.position += 1;
@@ -104,7 +106,7 @@ impl GroupTable {
     }
 
     /// Clears the table, and aggregates the next group from the rows that were spilled to `overflow`.
-    fn collect_group(
+    fn aggregate_next_spilled_group(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
@@ -119,6 +121,8 @@ impl GroupTable {
         self.groups.clear();
         self.position = 0;
 
+        // The spilled rows are sorted by key, so a group's rows are adjacent. It is the only group in memory, at index
+        // 0.
         loop {
             execution.tick()?;
             row.deserialize(node, execution, &self.record)?;
@@ -127,7 +131,7 @@ impl GroupTable {
             }
             self.groups.advance(0, node, row, execution)?;
 
-            let is_same_group = self.read_record()?;
+            let is_same_group = self.read_spilled_row()?;
             if !is_same_group {
                 return Ok(());
             }
@@ -135,17 +139,17 @@ impl GroupTable {
     }
 
     /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
-    fn read_record(&mut self) -> SqlResult<bool> {
+    fn read_spilled_row(&mut self) -> SqlResult<bool> {
         let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::read)? else {
             self.overflow = None;
-            self.has_record = false;
+            self.has_spilled_row = false;
             return Ok(false);
         };
 
         let is_same_group = key == self.key;
         key.clone_into(&mut self.key);
         record.clone_into(&mut self.record);
-        self.has_record = true;
+        self.has_spilled_row = true;
         Ok(is_same_group)
     }
 }

@@ -53,6 +53,7 @@ impl InputRow {
     #[inline]
     pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
         for (call_index, ((_, call), input)) in node.calls.iter().zip(&mut self.inputs).enumerate() {
+            // A call that shares an earlier call's state gets a copy of that at the end, and needs no inputs.
             if self.shared_states.iter().all(|(_, sharer)| *sharer != call_index) {
                 call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
             }
@@ -161,6 +162,8 @@ impl GroupStates {
             let slot = &mut self.slots[slot_index];
             let Some(values) = function.values(input, registers) else { continue };
 
+            // Inputs wait in a sorter if the call needs them in order, or if its state grows with each input (as in
+            // `array_agg`) and memory is full.
             let grows = function.is_unbounded();
             let must_buffer = !function.sort_keys.is_empty() || (grows && self.is_full);
             if !must_buffer {

@@ -45,6 +45,7 @@ impl Operator for AggregateState {
     }
 
     fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
+        // The row buffer is taken out of `self` during the call, so that both can be borrowed.
         let mut row = match self.row.take() {
             Some(row) => row,
             None => InputRow::new(node, execution)?,
@@ -99,16 +100,17 @@ impl AggregateState {
         }
         if !self.is_started {
             // This only records the first group's key.
-            self.key_changes(node, execution)?;
+            self.starts_new_group(node, execution)?;
         }
 
+        // Only one group is in memory, at index 0. Feed it rows until the key changes.
         self.group.clear();
         self.group.push(node, row, execution)?;
         while self.has_next_group {
             row.evaluate(node, execution)?;
             self.group.advance(0, node, row, execution)?;
             self.has_next_group = self.input.next(&node.input, execution)?;
-            if self.has_next_group && self.key_changes(node, execution)? {
+            if self.has_next_group && self.starts_new_group(node, execution)? {
                 break;
             }
         }
@@ -120,7 +122,7 @@ impl AggregateState {
 
     /// Returns whether the current row's group key differs from the previous row's, and remembers it.
     #[inline]
-    fn key_changes(&mut self, node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<bool> {
+    fn starts_new_group(&mut self, node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<bool> {
         if node.keys.is_empty() {
             return Ok(false);
         }
@@ -166,6 +168,7 @@ impl AggregateState {
             Some(grouping_sets) => grouping_sets.sets.iter().map(keys_of).collect(),
             None => vec![node.keys.clone()],
         };
+        // The tables are consumed from the end, so they are stored in reverse order.
         self.tables =
             sets.into_iter().map(|keys| GroupTable::new(keys, &execution.state.spill)).enumerate().rev().collect();
 

@@ -16,7 +16,7 @@ use crate::trigger::{self, TriggerRows};
 
 /// The name prefix of PostgreSQL's internal foreign key triggers. Triggers fire in name order, so this name decides
 /// which user triggers fire before the constraint checks and which after.
-const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
+const FOREIGN_KEY_TRIGGER_PREFIX: &str = "RI_ConstraintTrigger";
 
 /// A row that the statement has written to a table or view, for clauses such as RETURNING to read.
 #[derive(Clone, Copy)]
@@ -69,6 +69,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let visible = |row: &[Datum]| values_at(descriptor, row, descriptor.visible().map(|(position, _)| position));
         let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
 
+        // `xmin` and `ctid` follow the row's columns, and are computed only if a trigger reads them.
         let Some(trigger) = triggers.iter().find(|trigger| trigger.reads_versions()) else { return Ok(values) };
         let version = |row: &[Datum], stored: &[u8]| -> SqlResult<[Value; 2]> {
             Ok([Xmin::of_row(stored)?.value(), ctid(table, row, stored)?])
@@ -110,6 +111,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let group_size = if is_routed { 1 } else { triggers.len() };
         for group in triggers.chunks(group_size) {
             let rows = self.trigger_rows(table, group, [old, new.as_deref()])?;
+            // `replica` is true under `session_replication_role = replica`, which decides which triggers are enabled.
             let runtime = self.execution.runtime;
             let Some(values) = trigger::fire_for_row(group, rows, self.session.constraints.replica, runtime)? else {
                 return Ok(false);
@@ -155,7 +157,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         // The constraint checks take their place among the triggers, which are sorted by name.
         let triggers = &table.triggers(operation).after;
         let (before_constraints, after_constraints) =
-            triggers.split_at(triggers.partition_point(|trigger| trigger.name() < CONSTRAINT_TRIGGERS));
+            triggers.split_at(triggers.partition_point(|trigger| trigger.name() < FOREIGN_KEY_TRIGGER_PREFIX));
         let mut values = if triggers.is_empty() { [None, None] } else { self.trigger_rows(table, triggers, rows)? };
 
         self.queue_triggers(before_constraints, operation, &mut values)?;
@@ -172,6 +174,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn queue_constraints(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
         let table = table.table();
         let effects = self.node.effects;
+        // A new row needs checks only if its table has such constraints. Other changes rely on the planner's summary of
+        // the statement: it queues events, or runs a function or trigger that sees its writes.
         let may_queue = match change {
             RowChange::Insert(_) => table.checks_new_rows(),
             _ => effects.queues_events || effects.is_observed,
@@ -251,7 +255,8 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the name of the first condition that `row` does not satisfy.
     fn failed_condition(&mut self, check: &'a RowConditions, row: WrittenRow<'_>) -> SqlResult<Option<&'a str>> {
-        self.assign_row(&check.row, row, false)?;
+        let has_xmax = false;
+        self.assign_row(&check.row, row, has_xmax)?;
         for (name, condition) in &check.conditions {
             if !self.execution.passes(std::slice::from_ref(condition))? {
                 return Ok(Some(name));
@@ -287,6 +292,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some(returning) = &self.node.returning else { return Ok(()) };
         // As in PostgreSQL, a new row has a nonzero `xmax` only if ON CONFLICT DO UPDATE has written it.
         let is_conflict_update = old.is_some() && self.node.kind == WriteKind::Insert;
+        // Each version is paired with whether its `xmax` is set.
         let old_version = (old, true);
         let new_version = (new, is_conflict_update);
         // Columns without OLD or NEW read the new row, or the old one after a delete.
@@ -326,6 +332,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let values = match row {
             WrittenRow::View(values) => values,
             WrittenRow::Stored(table, row) | WrittenRow::Old(table, row) => {
+                // Rearrange the row into the column order of the table that the statement names.
                 let named_table = self.node.relation.table.as_ref().unwrap_or(table.table());
                 let mut named_table_row = vec![Datum::Null; named_table.columns.len()];
                 for ((named_position, _), position) in named_table.visible().zip(&table.positions) {

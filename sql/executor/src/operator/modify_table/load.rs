@@ -27,9 +27,9 @@ const MIN_BULK_LOAD_ROWS: usize = 8192;
 /// The number of bytes from which a load of files is worthwhile.
 const MIN_BULK_LOAD_BYTES: usize = 4 << 20;
 /// A load of runs needs at most this many times [`kv::Client::min_run_keys`] rows.
-const RUN_KEYS_FACTOR: usize = 8;
+const RUN_LOAD_THRESHOLD_FACTOR: usize = 8;
 /// The maximum number of partitions with a writer. Each writer has its own sort buffers.
-const MAX_WRITERS: usize = 8;
+const MAX_PARTITION_WRITERS: usize = 8;
 /// The total size, in bytes, of these buffers at which all partitions' writers are finished and started anew.
 const MAX_SORT_BYTES: usize = 48 << 20;
 
@@ -78,8 +78,9 @@ impl ModifyTableCall<'_, '_> {
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
 
+        // Setting up bulk writers pays only for a large batch. `checks_rows` means that one already takes all rows.
         let min_keys = self.session.reader.main().client().min_run_keys();
-        let min_rows = MIN_LOAD_ROWS.min(RUN_KEYS_FACTOR * min_keys);
+        let min_rows = MIN_LOAD_ROWS.min(RUN_LOAD_THRESHOLD_FACTOR * min_keys);
         if !load.checks_rows && (load.is_full() || load.rows.len() >= min_rows) {
             self.choose_writers(&mut load)?;
         }
@@ -102,6 +103,8 @@ impl ModifyTableCall<'_, '_> {
         let backend = self.execution.backend;
         let session = self.session;
         let commit_follows = self.execution.state.writes.commit_follows;
+        // Foreign keys are checked by one join with the parent tables instead of row by row. That needs a fresh event
+        // queue.
         // The queue of a foreign key's action exists already, and its other events may change the new rows.
         if self.execution.state.writes.queue.is_none() {
             self.execution.trigger_queue().events.join_parents(&session.constraints.spill, commit_follows);
@@ -130,9 +133,11 @@ impl ModifyTableCall<'_, '_> {
         }
 
         // A table gets a writer if it has at least a quarter of one writer's even share of the batch.
-        row_counts.retain(|oid, count| *count * 4 * MAX_WRITERS >= load.rows.len() && !load.writers.contains_key(oid));
+        row_counts.retain(|oid, count| {
+            *count * 4 * MAX_PARTITION_WRITERS >= load.rows.len() && !load.writers.contains_key(oid)
+        });
 
-        for oid in row_counts.into_keys().take(MAX_WRITERS - load.writers.len()) {
+        for oid in row_counts.into_keys().take(MAX_PARTITION_WRITERS - load.writers.len()) {
             let table = self.result_table(oid)?;
             let storage_id = table.table().storage_id;
             // Only the statement's own target, with a full batch, may load files. Otherwise runs are tried.
@@ -174,10 +179,13 @@ impl ModifyTableCall<'_, '_> {
         if load.writers.is_empty() {
             return Ok(());
         }
-        self.verify_keys(false)?;
+        // The writers may flush the write buffer, whose unique keys must be checked for duplicates before that.
+        let at_commit = false;
+        self.verify_keys(at_commit)?;
 
         let runtime = self.execution.runtime;
         let reader = &self.session.reader;
+        // Hand each stretch of consecutive rows of one table to that table's writer, and count it in the statistics.
         let mut groups = Vec::from_iter(rows.chunk_by(|(left, _), (right, _)| left.oid == right.oid));
         groups.retain(|group| load.writers.contains_key(&group[0].0.oid));
         self.execution.wait(async {
@@ -223,6 +231,7 @@ impl ModifyTableCall<'_, '_> {
     /// be reported instead.
     pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
         let flush_result = self.flush_load();
+        // A writer of sorted runs finds duplicate keys when it finishes. A load of files is simply dropped.
         let writers = self.state.load.take().into_iter().flat_map(|load| load.writers.into_values());
         for mut writer in writers.filter(|writer| matches!(writer, LoadWriter::Runs(_))) {
             self.execution.wait(writer.finish())?;

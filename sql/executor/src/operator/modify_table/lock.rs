@@ -29,7 +29,7 @@ pub(super) struct RowLocks {
     batch_size: Option<usize>,
     /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
     /// at that time. A later flush makes the request's results stale.
-    last_request: Option<(Txn, u64)>,
+    last_lock_request: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
     /// The keys of rows that were processed without a lock (optimistic mode): the first `BATCH_ROWS` and the latest
@@ -50,12 +50,12 @@ pub(super) enum LockState {
 
 impl RowLocks {
     /// Records that locks are being requested in `txn`, so that a later flush of its write buffer can be detected.
-    pub fn note_request(&mut self, txn: &Txn) {
-        self.last_request = Some((txn.clone(), txn.spill_count()));
+    pub fn note_lock_request(&mut self, txn: &Txn) {
+        self.last_lock_request = Some((txn.clone(), txn.spill_count()));
     }
 
     fn has_spilled_since_request(&self) -> bool {
-        self.last_request.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
+        self.last_lock_request.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
     }
 }
 
@@ -95,6 +95,8 @@ impl ModifyTableCall<'_, '_> {
             self.state.locks.ahead.clear();
         }
 
+        // A large UPDATE or DELETE switches to writing ahead: it sends whole batches of rows to the stores, without
+        // locking them first.
         let is_between_batches = self.state.row_number > 1 && self.state.rows.len() == 0;
         if is_between_batches && self.state.write_ahead.is_none() && node.kind != WriteKind::Insert {
             self.try_begin_write_ahead()?;
@@ -103,13 +105,17 @@ impl ModifyTableCall<'_, '_> {
             self.advance_batch()?;
         }
 
-        if self.state.locks.ahead.is_empty() && !self.is_written_ahead(0) && self.may_read_ahead() {
+        // Once the last batch of locks is used up, read more rows, and lock them or look up their conflicts together.
+        let next_row_index = 0;
+        if self.state.locks.ahead.is_empty() && !self.is_written_ahead(next_row_index) && self.may_read_ahead() {
             let count = self.lock_batch_rows();
             self.state.rows.fill(&node.input, self.execution, count);
             // A single row gains nothing from a batch, unless its own request would end the postponed updates early.
             let min_batch_rows = if self.state.unfinished_updates.is_empty() { 2 } else { 1 };
             if self.state.rows.len() >= min_batch_rows {
-                self.verify_keys(false)?;
+                // The earlier rows report their duplicate keys before any later row is locked.
+                let at_commit = false;
+                self.verify_keys(at_commit)?;
                 match &node.old_row {
                     OldRow::Stored { row, value, .. } => self.lock_batch(row, *value)?,
                     _ => self.prefetch_conflicts()?,
@@ -137,8 +143,11 @@ impl ModifyTableCall<'_, '_> {
     fn may_read_ahead(&self) -> bool {
         let node = self.node;
         let effects = self.node.effects;
+        // A batch helps only if each row would need a request: to lock it, or to find the row that it conflicts with.
         let saves_requests = match node.old_row {
-            OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store_request(self.session.reader.main()),
+            OldRow::Stored { .. } => {
+                !self.state.is_optimistic || self.must_ask_store_for_own_changes(self.session.reader.main())
+            }
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
         };
         if !saves_requests {
@@ -161,7 +170,7 @@ impl ModifyTableCall<'_, '_> {
 
     /// Returns whether a request to the stores is needed to find out if this statement has already changed a row. It is
     /// needed if the statement can reach a row twice, and the transaction has flushed writes from its local buffer.
-    fn needs_store_request(&self, txn: &Txn) -> bool {
+    fn must_ask_store_for_own_changes(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
     }
@@ -170,8 +179,10 @@ impl ModifyTableCall<'_, '_> {
     fn needs_lock(&self, table: &ResultTable) -> bool {
         let reader = &self.session.reader;
         let storage_id = table.table().storage_id;
+        // An optimistic statement leaves conflicts to the commit. An unpublished table is visible to no other
+        // transaction.
         let can_skip_lock = self.state.is_optimistic || reader.is_unpublished(storage_id);
-        !can_skip_lock || self.needs_store_request(reader.txn(storage_id))
+        !can_skip_lock || self.must_ask_store_for_own_changes(reader.txn(storage_id))
     }
 
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
@@ -211,8 +222,9 @@ impl ModifyTableCall<'_, '_> {
         // The batch ends with the first row that could not be locked.
         count = row_indexes.get(rows.len()).map_or(count, |blocked| blocked + 1);
 
+        // Keep the results for when each row's turn comes. The next batch may be twice as large as this one.
         let locks = &mut self.state.locks;
-        locks.note_request(txn);
+        locks.note_lock_request(txn);
         locks.batch_size = Some(2 * count);
         locks.ahead.resize_with(count, LockState::default);
         for ((index, (_, mode)), row) in row_indexes.into_iter().zip(requests).zip(rows) {
@@ -236,9 +248,11 @@ impl ModifyTableCall<'_, '_> {
         // Which action of MERGE applies depends on the row.
         if action.is_some_and(|action| action.condition.is_some()) {
             self.state.rows.peek(&node.input, index, self.execution);
-            action = if is_pure { self.choose_action(true)? } else { None };
+            let is_matched = true;
+            action = if is_pure { self.choose_action(is_matched)? } else { None };
         }
 
+        // A delete or a change of a key column needs `KeyWrite`, which also conflicts with FOR KEY SHARE.
         let mode = match action.map(|action| &action.command) {
             Some(WriteCommand::Delete) => Some(RowLockMode::KeyWrite),
             // A BEFORE trigger may change the new values, so they cannot be computed in advance.
@@ -279,6 +293,7 @@ impl ModifyTableCall<'_, '_> {
     /// Locks the current row, waiting if necessary, and returns whether the row has changed since it was read. It may
     /// be called again for the same row, to take a stronger lock or to detect changes made by triggers.
     pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+        // The row is deleted, and only this snapshot still sees it, so it cannot be written.
         if is_dead(key) {
             return Err(concurrent_change());
         }
@@ -337,6 +352,8 @@ impl ModifyTableCall<'_, '_> {
         self.state.locks.current = LockState::Current(held_mode);
         row.own_change = own_change.unwrap_or(row.own_change);
 
+        // The lock's reply usually tells whether the row is unchanged. Only a change by another transaction needs more
+        // work.
         if let Some(version) = txn.read_ts_taken().and_then(|snapshot| known_version(snapshot, &row)) {
             return Ok(version);
         }
@@ -358,18 +375,19 @@ impl ModifyTableCall<'_, '_> {
             return false;
         };
 
+        // The row is unchanged if the version that was locked is no newer than the snapshot.
         let locked_version = txn.locked_version(key, sufficient_mode);
         locked_version.zip(txn.read_ts_taken()).is_some_and(|(version, snapshot)| version <= snapshot)
     }
 
     /// Locks one row in a request of its own, waiting for other transactions.
     fn request_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
-        // Drop stale batch results now, because `note_request` forgets the flush that made them stale.
+        // Drop stale batch results now, because `note_lock_request` forgets the flush that made them stale.
         if self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
 
-        self.state.locks.note_request(txn);
+        self.state.locks.note_lock_request(txn);
         let lock = self.session.constraints.locking.request(mode, OnLocked::Wait);
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }

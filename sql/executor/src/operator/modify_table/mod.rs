@@ -52,7 +52,7 @@ pub(super) struct ModifyTableState {
     is_optimistic: bool,
     /// Whether a concurrent update has taken the target row from the current source row of MERGE. After the target
     /// row's WHEN NOT MATCHED BY SOURCE, the source row still needs its WHEN NOT MATCHED.
-    has_pending_insert: bool,
+    has_pending_merge_insert: bool,
     /// The tables locked for this node, by OID, each with its counts of inserted, updated and deleted rows.
     tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
     router: PartitionRouter,
@@ -86,12 +86,15 @@ impl Operator for ModifyTableState {
 
         self.rows.rescan(Demand::All);
         self.write_ahead = None;
-        self.has_pending_insert = false;
+        self.has_pending_merge_insert = false;
         self.is_only_write = modify_nodes(execution.plan).count() == 1;
+        // An optimistic statement takes no row locks and leaves conflicts to the commit, so its caller must be able to
+        // rerun it.
         self.is_optimistic = execution.state.writes.is_repeatable
             && can_skip_locks(&node, execution.plan, is_root && self.is_only_write)?;
 
         let session = execution.write_session()?;
+        // A large INSERT may become a bulk load, unless this run is speculative and so may have to be undone.
         let may_load = is_root && self.is_only_write && !session.reader.main().is_speculating();
         self.load = (may_load && load::can_bulk_load(&node)).then(Box::default);
         check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
@@ -101,12 +104,16 @@ impl Operator for ModifyTableState {
             execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);
         }
 
+        // Foreign keys rely on the locks of the written rows. So a large transaction must verify that it still holds
+        // those locks whenever it flushes writes to the stores.
         let has_referrers = || node.relation.tables().any(|table| !table.family.referrers.is_empty());
         if effects.queues_events || (effects.is_observed && has_referrers()) {
             session.reader.main().guard_spills();
         }
 
         if effects.has_triggers {
+            // BEFORE STATEMENT triggers fire once per table and operation, even if several parts of the statement write
+            // it.
             for triggers in &node.relation.operations {
                 let is_first_write =
                     execution.trigger_queue().begin_write(node.relation.oid, triggers, &session.constraints.spill);
@@ -133,6 +140,7 @@ fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> 
     let has_side_effects = effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events;
     Ok(match node.kind {
         WriteKind::Insert => modify_nodes(plan).all(is_plain_insert),
+        // MERGE always locks, and so does a statement with side effects, which a rerun after a conflict would repeat.
         WriteKind::Merge => false,
         _ if has_side_effects => false,
         // An UPDATE of several partitions cannot skip row locks. A row that changes partition may claim a unique key
@@ -164,6 +172,7 @@ fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnap
         return Ok(());
     }
 
+    // Pruned partitions are not checked, so collect the tables that the plan scans. An INSERT checks only its target.
     let nodes = if node.kind == WriteKind::Insert { Vec::new() } else { plan.nodes() };
     let scans =
         nodes.iter().filter_map(|child| if let NodeKind::Scan(scan) = &*child.kind { Some(scan) } else { None });
@@ -205,11 +214,12 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
 impl ModifyTableCall<'_, '_> {
     /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
-        while self.state.has_pending_insert || self.next_row()? {
+        while self.state.has_pending_merge_insert || self.next_row()? {
             self.state.row_number += 1;
             self.execution.state.writes.input_rows += u64::from(is_root);
 
-            let is_written = if std::mem::take(&mut self.state.has_pending_insert) {
+            // A pending insert is a source row of MERGE that has lost its match. A relation without a table is a view.
+            let is_written = if std::mem::take(&mut self.state.has_pending_merge_insert) {
                 self.process_unmatched_row()?
             } else if self.node.relation.table.is_none() {
                 self.write_view()?
@@ -220,6 +230,8 @@ impl ModifyTableCall<'_, '_> {
             };
             self.execution.state.writes.row_count += u64::from(is_written && is_root);
 
+            // If a function can see each write, the first rows are checked at once, so that it does not run after a
+            // violation.
             if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
                 self.execution.check_immediate_exclusions()?;
             }
@@ -243,6 +255,8 @@ impl ModifyTableCall<'_, '_> {
     /// Ends the node after its last row: completes the postponed writes and checks, and queues the AFTER STATEMENT
     /// triggers.
     fn finish(&mut self) -> SqlResult<()> {
+        // Complete what was postponed: a bulk load, the index entries of rows written ahead, and the new unique keys of
+        // updated rows.
         self.finish_load()?;
         self.finish_index_entries()?;
         self.finish_updates()?;
@@ -255,13 +269,15 @@ impl ModifyTableCall<'_, '_> {
             && !writes.unchecked_keys.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
         let has_opaque_keys = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
         if has_opaque_keys || !(self.state.is_optimistic || is_carried) {
-            self.verify_keys(false)?;
+            let at_commit = false;
+            self.verify_keys(at_commit)?;
         }
         // A part of the statement that runs later must not be able to remove a conflict.
         if !self.state.is_only_write {
             self.execution.check_immediate_exclusions()?;
         }
 
+        // Report the row counts to the table statistics.
         for (table, counts) in self.state.tables.values() {
             for (counter, rows) in [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts) {
                 if rows > 0 {
@@ -289,7 +305,8 @@ impl ModifyTableCall<'_, '_> {
     /// duplicates.
     fn run_postponed_work(&mut self) -> SqlResult<()> {
         self.finish_updates()?;
-        self.verify_keys(false)
+        let at_commit = false;
+        self.verify_keys(at_commit)
     }
 
     /// Chooses the error to report after a row has failed with `error`. In order of precedence:
@@ -298,6 +315,7 @@ impl ModifyTableCall<'_, '_> {
     /// 3. `error` itself.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
+        // An error that no row caused, such as a cancel request, is reported as it is.
         let is_about_row = |error: &SqlError| pg::host::is_about_row(error.sqlstate.0);
         if !is_about_row(&error) {
             return error;
@@ -316,7 +334,8 @@ impl ModifyTableCall<'_, '_> {
             error = earlier_error;
         }
 
-        match self.execution.verify_keys(false) {
+        let at_commit = false;
+        match self.execution.verify_keys(at_commit) {
             // The postponed uniqueness check of an earlier row has failed, so its error is reported instead of `error`.
             // But keep `error` if it is a duplicate key and the check failed with 40001, which is then only a side
             // effect of the aborted transaction.
@@ -384,7 +403,8 @@ impl ModifyTableCall<'_, '_> {
         self.state.unverified_rows += 1;
         self.state.unverified_bytes += bytes;
         if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
-            self.verify_keys(false)?;
+            let at_commit = false;
+            self.verify_keys(at_commit)?;
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ use crate::operator::row_buffer::{recheck, row_address};
 /// The memory limit, in bytes, for updated rows whose new unique keys are not written yet ([`UnfinishedUpdates`]). In
 /// `SET id = id + 1`, one row needs the key that a later row gives up. That works only if both rows are buffered
 /// together.
-const MAX_UNFINISHED_BYTES: usize = 16 << 20;
+const MAX_UNFINISHED_UPDATE_BYTES: usize = 16 << 20;
 
 /// Updated rows whose new unique keys are not written yet. Postponing that lets a row take a key that a later row
 /// frees, as in `SET id = id + 1`; see [`sequential_order`].
@@ -81,7 +81,8 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Processes an input row of INSERT, or of MERGE's WHEN NOT MATCHED. Returns whether a row was written.
     pub(super) fn process_unmatched_row(&mut self) -> SqlResult<bool> {
-        let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(false)? else {
+        let is_matched = false;
+        let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(is_matched)? else {
             return Ok(false);
         };
 
@@ -97,6 +98,8 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Processes an input row of UPDATE, DELETE or MERGE. Returns whether a row was written.
     pub(super) fn process_matched_row(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
+        // A large statement sends batches of rows to the stores ahead of this step. Such a row only needs its index
+        // entries, events and RETURNING.
         let mut prepared_row = self.state.write_ahead.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
         if let Some(row) = prepared_row.take_if(|row| row.is_written) {
             return self.complete_written_row(row).map(|()| true);
@@ -107,7 +110,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         while let Some((oid, key)) =
             row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key))
         {
-            let command = match self.choose_action(true)? {
+            let is_matched = true;
+            let command = match self.choose_action(is_matched)? {
                 None | Some(WriteAction { command: WriteCommand::Nothing, .. }) => return Ok(false),
                 Some(action) => &action.command,
             };
@@ -129,7 +133,8 @@ impl<'a> ModifyTableCall<'a, '_> {
                 self.update(&table, change)?
             } else {
                 self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
-                self.delete(&table, &key, &old, false)?
+                let is_move = false;
+                self.delete(&table, &key, &old, is_move)?
             };
 
             let unwritten_key = match outcome {
@@ -144,8 +149,9 @@ impl<'a> ModifyTableCall<'a, '_> {
                     let had_source = self.has_source_row();
                     let passes_recheck = recheck(&node.recheck, &node.input, self.execution)?;
                     let still_matches = passes_recheck && self.has_source_row();
+                    // A source row of MERGE that no longer matches must still get its WHEN NOT MATCHED action.
                     if node.source_marker.is_some() && had_source && !still_matches {
-                        self.state.has_pending_insert = true;
+                        self.state.has_pending_merge_insert = true;
                     }
                     if passes_recheck {
                         continue;
@@ -267,6 +273,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         self.compute_generated(&table, &mut row)?;
+        // A table without a primary key is keyed by a hidden row id.
         if let Some(position) = table.table().row_id() {
             row[position] = Datum::Int8(self.execution.backend.next_row_id()?);
         }
@@ -324,6 +331,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(());
         }
 
+        // Queue the key of each referenced row whose leader is on another node, under the table lock that a foreign key
+        // check takes.
         for (parent, key) in self.session.integrity().remote_parents(table.table(), row) {
             self.execution.lock_tables(&[(parent, super::Mode::RowShare)])?;
             self.writer(table).pending.parent_keys.push(key);
@@ -337,9 +346,11 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.writer(table).insert(row, reserved)?;
         self.count_written_row(table, Operation::Insert, row_bytes(row))?;
 
-        self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;
+        let is_move = false;
+        self.queue_events(table, Operation::Insert, [None, Some(row)], is_move)?;
+        // A function that runs before the next row could remove an exclusion conflict, so look for one now.
         if self.node.effects.is_observed {
-            self.check_recorded_exclusions(table)?;
+            self.check_exclusions_if_published(table)?;
         }
         self.finish_row(None, Some(WrittenRow::Stored(table, row)))
     }
@@ -361,8 +372,10 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
 
+        // The delete frees unique keys and excluded ranges. Earlier rows must claim theirs first, or they would miss a
+        // conflict with this row.
         self.finish_updates()?;
-        self.check_recorded_exclusions(table)?;
+        self.check_exclusions_if_published(table)?;
         self.writer(table).delete(key, row, is_move)?;
         self.count_written_row(table, Operation::Delete, row_bytes(row))?;
 
@@ -400,6 +413,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         self.compute_generated(table, &mut change.row)?;
+        // A row that no longer fits its partition's bounds must move to another partition.
         if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
             return self.move_row(table, &change);
         }
@@ -414,7 +428,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
 
-        self.check_recorded_exclusions(table)?;
+        self.check_exclusions_if_published(table)?;
         let new_version = self.writer(table).begin_update(&change)?;
 
         // The new unique keys may wait in `unfinished_updates` if nothing can notice. A trigger that reads versions
@@ -429,7 +443,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         if !should_postpone {
             record_updates(self.finish_update(table, &change, new_version)?.as_slice())?;
             if self.node.effects.is_observed {
-                self.check_recorded_exclusions(table)?;
+                self.check_exclusions_if_published(table)?;
             }
             return self.finish_row(old_row, new_row).map(|()| ModifyOutcome::Written);
         }
@@ -440,7 +454,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.state.unfinished_updates.rows.push((Arc::clone(table), change, new_version));
         result?;
 
-        if self.state.unfinished_updates.bytes > MAX_UNFINISHED_BYTES {
+        if self.state.unfinished_updates.bytes > MAX_UNFINISHED_UPDATE_BYTES {
             self.run_postponed_work()?;
         }
         Ok(ModifyOutcome::Written)
@@ -448,7 +462,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Checks the rows of a published table whose order of changes is fixed, before another row or a function frees an
     /// excluded range. A subscriber would stop at a conflict that only a later change removes.
-    fn check_recorded_exclusions(&mut self, table: &ResultTable) -> SqlResult<()> {
+    fn check_exclusions_if_published(&mut self, table: &ResultTable) -> SqlResult<()> {
         let is_due = table.table().has_exclusion()
             && self.state.unfinished_updates.is_empty()
             && table.target.is_recorded(self.session.reader.txn(table.table().storage_id));
@@ -465,7 +479,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         let session = self.session;
         let update = self.writer(table).finish_update(new, &change.row)?;
         self.count_written_row(table, Operation::Update, row_bytes(&change.row))?;
-        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)?;
+        let is_move = false;
+        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], is_move)?;
         Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
     }
 
@@ -475,6 +490,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(());
         }
         let rows = std::mem::take(&mut self.state.unfinished_updates).rows;
+        // Order the rows so that one which frees a unique key comes before the one which takes it.
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
 
         let mut rows = Vec::from_iter(rows.into_iter().map(Some));
@@ -483,6 +499,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             let Some((table, change, new)) = rows[index].take() else { continue };
             published_updates.extend(self.finish_update(&table, &change, new)?);
         }
+        // Updates of published tables are recorded for logical replication, in that same order.
         record_updates(&published_updates)
     }
 
@@ -497,7 +514,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Err(outside(table.table(), &change.row));
         }
 
-        let delete_outcome = self.delete(table, &change.old_key, &change.old, true)?;
+        let is_move = true;
+        let delete_outcome = self.delete(table, &change.old_key, &change.old, is_move)?;
         if !matches!(delete_outcome, ModifyOutcome::Written) {
             return Ok(delete_outcome);
         }
@@ -511,7 +529,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         self.writer(&new_table).insert(&row, &[])?;
         self.count_written_row(&new_table, Operation::Insert, row_bytes(&row))?;
-        self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], true)?;
+        self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], is_move)?;
 
         // The foreign keys see the move as one change, with the new row in the old partition's column order.
         let mut row_in_old_layout = change.row.clone();

@@ -38,10 +38,11 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// row is looked up again.
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
         let count = self.state.rows.len();
+        // One empty lock state per row marks the rows as covered, so that they are not read ahead again.
         self.state.locks.ahead.resize_with(count, LockState::default);
 
         // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
-        let rows = Vec::from_iter((0..count).map_while(|index| self.expected_keys(index).ok()));
+        let rows = Vec::from_iter((0..count).map_while(|index| self.predict_arbiter_keys(index).ok()));
         // A row that an exclusion constraint skips must not keep unique keys reserved.
         if rows.iter().any(|(table, _)| !table.arbiters.exclusions().is_empty()) {
             return Ok(());
@@ -53,12 +54,12 @@ impl<'a> ModifyTableCall<'a, '_> {
         let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
         let targets = Vec::from_iter(alike_rows.map(|(table, keys)| (&*table.target, keys.clone())));
         self.state.conflicts = self.execution.wait(search.prefetch(&targets))?;
-        self.state.locks.note_request(search.txn);
+        self.state.locks.note_lock_request(search.txn);
         Ok(())
     }
 
     /// Computes the table and the arbiter keys of the buffered input row at `index`, without firing triggers.
-    fn expected_keys(&mut self, index: usize) -> SqlResult<(Arc<ResultTable>, Vec<Bytes>)> {
+    fn predict_arbiter_keys(&mut self, index: usize) -> SqlResult<(Arc<ResultTable>, Vec<Bytes>)> {
         let WriteCommand::Insert(values) = &self.node.actions[0].command else {
             return Err(SqlError::internal("ON CONFLICT without INSERT"));
         };
@@ -109,6 +110,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         row: Vec<Datum>,
         clause: &OnConflict,
     ) -> SqlResult<bool> {
+        // The arbiters are the unique indexes whose conflicts the ON CONFLICT clause handles.
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         let Some((ConflictingRow { key, is_own, .. }, old)) = self.find_conflict(table, &keys)? else {
             table.arbiters.check_immediate()?;
@@ -116,6 +118,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         };
 
         let OnConflict::Update { existing, excluded, condition, assignments } = clause else { return Ok(false) };
+        // `is_own` means that this statement has itself written the conflicting row.
         if is_own {
             return Err(SqlError::new(
                 SqlState::CARDINALITY_VIOLATION,
@@ -128,8 +131,10 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         // The search has locked the existing row, and has returned its newest version.
         self.state.locks.current = LockState::Current(lock_mode_by_set_list(table));
-        self.assign_row(existing, WrittenRow::Old(table, &old), true)?;
-        self.assign_row(excluded, WrittenRow::Stored(table, &row), false)?;
+        // Load both rows for the WHERE and SET clauses. Only the existing one is locked, and so has an `xmax`.
+        let has_xmax = true;
+        self.assign_row(existing, WrittenRow::Old(table, &old), has_xmax)?;
+        self.assign_row(excluded, WrittenRow::Stored(table, &row), !has_xmax)?;
 
         if self.execution.passes(condition.as_slice())? {
             self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
@@ -158,9 +163,11 @@ impl<'a> ModifyTableCall<'a, '_> {
             let conflict = match search.find_cached(target, keys, &self.state.conflicts)? {
                 Some(conflict) => conflict,
                 None => {
+                    // The prefetched results have no answer. A request may wait, so the earlier rows take their keys
+                    // and report their errors first.
                     self.run_postponed_work()?;
                     if self.state.locks.ahead.is_empty() {
-                        self.state.locks.note_request(search.txn);
+                        self.state.locks.note_lock_request(search.txn);
                     }
                     self.execution.wait(search.find(target, keys))?
                 }
@@ -177,6 +184,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             }
             self.state.conflicts = ConflictCache::default();
         }
+        // Other transactions have changed the row in every attempt: give up with 40001.
         Err(restless())
     }
 }

@@ -40,7 +40,7 @@ const SMALL_BATCH_BYTES: usize = 4 << 20;
 /// whether the transaction is large.
 const LARGE_BATCH_BYTES: usize = 24 << 20;
 /// The bytes of index entries that all partitions together may hold in memory.
-const MAX_ENTRY_BYTES: usize = 64 << 20;
+const MAX_BUFFERED_INDEX_ENTRY_BYTES: usize = 64 << 20;
 
 /// An input row whose write is computed.
 pub(super) struct PreparedRow {
@@ -69,7 +69,9 @@ pub(super) struct WriteAhead {
 fn can_write_ahead(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
     let effects = node.effects;
     let has_late_calls = node.returning.is_some() || node.view_checks.is_some() || effects.has_triggers;
+    // The key columns must stay the same, because a row written ahead takes no other lock than its batch's.
     let keeps_keys = node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?);
+    // Early work shows if a function sees each write, or if volatile calls in SET would be reordered with later ones.
     let is_noticeable = effects.is_observed || (effects.is_volatile && has_late_calls);
     Ok(keeps_keys
         && matches!(node.old_row, OldRow::Stored { .. })
@@ -112,12 +114,13 @@ impl ModifyTableCall<'_, '_> {
     /// Writes the next batch, and reads the one after it meanwhile.
     pub(super) fn advance_batch(&mut self) -> SqlResult<()> {
         let (mut rows, batch) = std::mem::take(&mut self.write_ahead().next_batch);
+        // Index entries are collected over many batches. Write them out once they take too much memory.
         let entry_bytes: usize = self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum();
-        if entry_bytes > MAX_ENTRY_BYTES {
+        if entry_bytes > MAX_BUFFERED_INDEX_ENTRY_BYTES {
             self.finish_index_entries()?;
         }
 
-        let is_worth_sending = !batch.is_empty() && self.should_send(&rows);
+        let is_worth_sending = !batch.is_empty() && self.is_batch_worth_sending(&rows);
         let batch_in_flight = if is_worth_sending { Some(self.send_batch(batch)?) } else { None };
         self.write_ahead().next_batch = self.prepare_batch();
 
@@ -138,16 +141,16 @@ impl ModifyTableCall<'_, '_> {
 
     /// Returns whether the transaction may store locks before it is large. They outlast a rollback to a savepoint, and
     /// also block FOR KEY SHARE, which an update of a parent does not.
-    fn may_spill_early(&self) -> bool {
+    fn may_store_locks_early(&self) -> bool {
         let is_parent = || self.node.relation.tables().any(|table| !table.family.referrers.is_empty());
         self.session.reader.main().has_spilled()
             || (self.execution.state.writes.commit_follows && !(self.node.kind == WriteKind::Update && is_parent()))
     }
 
     /// Returns whether a batch is large enough to be written ahead.
-    fn should_send(&self, rows: &PreparedRows) -> bool {
+    fn is_batch_worth_sending(&self, rows: &PreparedRows) -> bool {
         let txn = self.session.reader.main();
-        if self.may_spill_early() {
+        if self.may_store_locks_early() {
             return txn.has_spilled() || rows.len() >= txn.client().min_run_keys();
         }
 
@@ -162,6 +165,7 @@ impl ModifyTableCall<'_, '_> {
         rows.iter().flatten().map(|row| 1 + entry_count(row)).sum::<usize>() >= txn.client().large_txn_keys()
     }
 
+    /// Starts sending a batch of row writes to the stores, after all earlier writes. Does not wait for the reply.
     fn send_batch(&mut self, batch: RowBatch) -> SqlResult<RowBatchInFlight> {
         let txn = self.session.reader.main();
         self.spill_buffer()?;
@@ -182,10 +186,12 @@ impl ModifyTableCall<'_, '_> {
         let input = &self.node.input;
         let mut rows = PreparedRows::new();
         let mut batch = RowBatch::default();
+        // A join may reach a row twice. Only then must the batch's keys be remembered.
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         let mut seen_keys = may_repeat.then(HashSet::new);
         let mut bytes = 0;
-        let mut max_bytes = if self.may_spill_early() { SMALL_BATCH_BYTES } else { LARGE_BATCH_BYTES };
+        // Unless locks may be stored early, a batch must be large enough to show that the transaction is large.
+        let mut max_bytes = if self.may_store_locks_early() { SMALL_BATCH_BYTES } else { LARGE_BATCH_BYTES };
 
         while bytes < max_bytes
             && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
@@ -266,6 +272,7 @@ impl ModifyTableCall<'_, '_> {
         let constraints = &self.session.constraints;
         let new_writer = || {
             let txn = reader.main();
+            // Batches go through the main KV transaction, so a table that is written through another cannot take part.
             if !std::ptr::eq(txn, reader.txn(table.table().storage_id)) {
                 return None;
             }
@@ -297,6 +304,7 @@ impl ModifyTableCall<'_, '_> {
             }
         }
 
+        // The writer's buffer of index entries is full. Move them out, after the transaction's earlier writes.
         if writer.is_full() {
             self.spill_buffer()?;
             if let Some(writer) = self.run_writer(&table) {
@@ -308,8 +316,11 @@ impl ModifyTableCall<'_, '_> {
             None => (Operation::Delete, &deleted_row[..], None),
             Some(Change { old, row, .. }) => (Operation::Update, &old[..], Some(&row[..])),
         };
-        self.count_written_row(&table, operation, 0)?;
-        self.queue_events(&table, operation, [Some(old), new], false)?;
+        // The row is at the stores already, so it adds nothing to the write buffer.
+        let buffered_bytes = 0;
+        self.count_written_row(&table, operation, buffered_bytes)?;
+        let is_move = false;
+        self.queue_events(&table, operation, [Some(old), new], is_move)?;
         self.finish_row(Some(WrittenRow::Old(&table, old)), new.map(|row| WrittenRow::Stored(&table, row)))?;
 
         self.write_ahead().deleted_row = deleted_row;
@@ -318,6 +329,7 @@ impl ModifyTableCall<'_, '_> {
 
     /// Writes the index entries that are still waiting.
     pub(super) fn finish_index_entries(&mut self) -> SqlResult<()> {
+        // Sending a batch flushes the write buffer. Without a flush, no batch was sent and no entry waits.
         if self.state.write_ahead.is_none() || !self.session.reader.main().has_spilled() {
             return Ok(());
         }

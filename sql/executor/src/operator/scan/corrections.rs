@@ -52,6 +52,7 @@ impl CorrectionMerge {
         let mut old_versions = Vec::new();
         for row in &corrections.extra {
             let Some(index_key) = index_key_of(node, &target, &row.key, &row.value, execution)? else { continue };
+            // The key of a deleted row gets a marker, so that an attempt to lock or write it fails.
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
             old_versions.push(OrderedRow { index_key, key, value: row.value.clone() });
         }
@@ -96,6 +97,7 @@ impl CorrectionMerge {
 
     /// Adds the index cursor's next row to the merged output, after any rows of `old_versions` that sort before it.
     pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
+        // Storage may also return rows that the snapshot must not see.
         if self.corrections.hides(key) {
             return Ok(());
         }
@@ -150,6 +152,7 @@ fn index_key_of(
         Some(index) => index.entry(&target.codec.decode(key, value)?, key, execution.runtime)?.map(|entry| entry.key),
         None => Some(key.clone()),
     };
+    // The scan merges the shards of a hash-sharded index, so rows sort by their key without the shard.
     let shards = scan.merged_shards();
     Ok(stored_key.map(|key| if shards.is_sharded() { shards.unsharded(&key) } else { key }))
 }

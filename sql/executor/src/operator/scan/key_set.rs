@@ -28,7 +28,7 @@ use crate::execution::{Execution, NodeRef};
 
 /// An index intersection starts from an input that matches few rows. To find one, it reads each input up to the first
 /// of these key counts, then up to the second, and so on, until an input ends early.
-const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
+const INTERSECTION_PROBE_KEY_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ROW_FETCH_COST_IN_INDEX_ENTRIES: usize = 8;
 /// Fewer keys than this are never read as a range.
@@ -60,6 +60,7 @@ impl SortedRowKeys {
         let mut counted_indexes = Vec::new();
         count_scans(&node, &spans, &mut counted_indexes, execution);
 
+        // Sorting puts the keys in storage order, and makes duplicates adjacent.
         let mut sorter = Sorter::new(&execution.state.spill, None);
         visit_row_keys(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
 
@@ -70,7 +71,7 @@ impl SortedRowKeys {
     }
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
-    pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
+    pub(super) fn cursor_for_next_rows(&mut self) -> SqlResult<Option<IndexCursor>> {
         // The keys are split off shared buffers, which saves an allocation for each.
         let mut keys = Vec::new();
         let mut buffer = BytesMut::new();
@@ -86,6 +87,7 @@ impl SortedRowKeys {
         }
 
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
+        // Only the first fetch is sized for the consumer's limit. Later ones take full batches.
         let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
         let is_range = self.allows_ranges
             && keys.len() >= MIN_RANGE_KEYS
@@ -159,7 +161,8 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Option<u
         let id = index.map(|index| index.descriptor.id);
         if !counted_indexes.contains(&id) {
             counted_indexes.push(id);
-            count_scan(node, index, false, execution);
+            let is_unbounded = false;
+            count_scan(node, index, is_unbounded, execution);
         }
     };
     match spans {
@@ -218,6 +221,7 @@ fn visit_repeated_keys(
     execution: &mut Execution,
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
+    // Sorting makes equal keys adjacent, so that they can be counted.
     let mut sorter = Sorter::new(&execution.state.spill, None);
     visit_row_keys(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
 
@@ -254,6 +258,7 @@ fn visit_index(
         execution.tick()?;
         match cursor[0].step() {
             Step::Row(key, value) => {
+                // A spatial entry's term names its grid cell. Skip the cells that cannot hold a match.
                 if let (Some(index), Some(area)) = (index, area)
                     && !area.admits(&index.term_in(key)?)
                 {
@@ -269,6 +274,7 @@ fn visit_index(
                     return Ok(false);
                 }
             }
+            // The cursor has no buffered entries left, so fetch more from storage.
             Step::Pending => {
                 let read = IndexRead { txn: &txn_of(node, execution), rows_of: None, reverse: false };
                 execution.wait(read.fill(&mut cursor, &mut entry_bytes))?;
@@ -288,6 +294,7 @@ fn visit_locators(
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
     let table = &node.table;
+    // First serve the `ctid`s whose keys this statement has recorded.
     let mut unknown_locators = BTreeSet::new();
     for locator in locators {
         let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
@@ -305,6 +312,7 @@ fn visit_locators(
         return Ok(true);
     }
 
+    // Scan the whole table for the others. An exact `ctid` encodes its key, and needs no caching.
     let codec = TableCodec::new(table);
     let mut cursor = [IndexCursor::of_ranges(vec![table.rows()], FIRST_BATCH_ROWS)];
     let mut row_bytes = 0;
@@ -352,7 +360,7 @@ fn intersect(
         Ok(has_ended.then_some(keys))
     };
 
-    for limit in INTERSECTION_LIMITS {
+    for limit in INTERSECTION_PROBE_KEY_LIMITS {
         for (index, part) in parts.iter().enumerate() {
             let Some(mut keys) = read_keys(part, limit, None)? else { continue };
 

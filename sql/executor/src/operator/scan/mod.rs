@@ -74,6 +74,7 @@ impl Operator for ScanState {
     type Node = Scan;
 
     fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
         // The corrections are loaded once, by the first run. A search by distance loads its own.
         if self.output.is_none() && !matches!(node.access, Access::Nearest(_)) {
             self.corrections = CorrectionMerge::new(&node, execution)?;
@@ -132,16 +133,16 @@ impl Operator for ScanState {
                 // The cursor has ended. A search by distance or a key set may supply another.
                 Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) => {
                     let needs_rows = !self.output.as_ref().is_some_and(ScanProjection::reads_only_key);
-                    let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
+                    let Some(cursor) = nearest.cursor_for_next_rows(node, scan, needs_rows, execution)? else {
                         return Ok(false);
                     };
                     self.cursor = cursor;
                 }
                 Step::End if let (Some(search), Access::Nearest(scan)) = (&mut self.neighbour_search, &node.access) => {
-                    let Some(cursor) = search.next_cursor(node, scan, execution)? else { return Ok(false) };
+                    let Some(cursor) = search.cursor_for_next_rows(node, scan, execution)? else { return Ok(false) };
                     self.cursor = cursor;
                 }
-                Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
+                Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.cursor_for_next_rows())? {
                     Some(cursor) => self.cursor = cursor,
                     // The old row versions that sort after the last stored row are still to be returned.
                     None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
@@ -162,16 +163,19 @@ impl Operator for ScanState {
             return;
         }
 
+        // A used queue belongs to the previous batch of outer rows. A full one means that the rescans never came.
         if std::mem::take(&mut self.is_prefetch_queue_used) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS {
             self.prefetch_hints.clear();
             self.prefetched_cursors.clear();
         }
 
+        // A prefetch must not fail, so an error is kept until its rescan takes place.
         let (cursor, error) = match open_cursor(scan, first_batch_rows(&node, demand), execution) {
             Ok(cursor) => (cursor, None),
             Err(error) => (IndexCursor::default(), Some(Box::new(error))),
         };
 
+        // The outer row's values let the rescan find its cursor in the queue.
         self.outer_values.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values);
         self.prefetch_hints.push_back(PrefetchHint { outer_values: SmallVec::from_slice(&self.outer_values), error });
@@ -189,6 +193,7 @@ impl ScanState {
         execution: &mut Execution,
     ) -> SqlResult<IndexCursor> {
         let is_primary_key = scan.bounds.index.is_none();
+        // Count the scan for the statistics views. A sequential scan also counts its rows.
         count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
         if is_primary_key && scan.is_unbounded() {
             self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
@@ -219,7 +224,8 @@ impl ScanState {
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<IndexCursor> {
-        count_scan(&node, Some(&*scan.index), false, execution);
+        let is_unbounded = false;
+        count_scan(&node, Some(&*scan.index), is_unbounded, execution);
         match scan.definition {
             NearestIndex::Vector(index) => {
                 let search = VectorSearch::new(&node, scan, index, demand, batch_rows, execution)?;
@@ -242,6 +248,7 @@ impl ScanState {
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<IndexCursor> {
+        // An inverted index search may be exact, which makes rechecking its condition for each row needless.
         self.skips_last_condition =
             node.proves_last_condition(execution).map_err(|error| execution.subplan_error_or(error))?;
 
@@ -251,7 +258,8 @@ impl ScanState {
             return Ok(IndexCursor::default());
         }
 
-        count_scan(&node, None, true, execution);
+        let is_unbounded = true;
+        count_scan(&node, None, is_unbounded, execution);
         self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
         Ok(IndexCursor::of_ranges(vec![node.table.rows()], batch_rows))
     }
@@ -261,9 +269,11 @@ impl ScanState {
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
+        // Old versions did not come from the index search, so they must pass the whole filter.
+        let skips_last_condition = false;
         while let Some(row) = merge.pop() {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
-                && output.decode_and_filter(node, &row.key, &row.value, false, execution)?
+                && output.decode_and_filter(node, &row.key, &row.value, skips_last_condition, execution)?
             {
                 return Ok(true);
             }
@@ -298,6 +308,7 @@ impl ScanState {
     #[inline(never)]
     fn fetch_batch(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
         let is_index_only = self.output.as_ref().is_some_and(ScanProjection::is_index_only);
+        // `rows_of` is the secondary index whose entries must be followed to their table rows, if any.
         let (rows_of, reverse) = match &node.access {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
             Access::KeySet(_) | Access::Nearest(_) => (None, false),
@@ -334,6 +345,7 @@ fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow
 /// has changed it since the snapshot; it is then read normally and locked later.
 fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
     let LockingRead::Wanted(id, mode) = execution.state.writes.locking_read else { return Ok(None) };
+    // The request may be meant for another scan. A table that no other transaction can see needs no locks.
     if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {
         return Ok(None);
     }
@@ -344,6 +356,7 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
         return Ok(None);
     };
 
+    // Tell the writing node that the row is locked already.
     execution.state.writes.locking_read = LockingRead::Granted(mode);
     Ok(Some(IndexCursor::of_row(key.clone(), value)))
 }
@@ -351,6 +364,7 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
 /// Evaluates the bounds of an index scan, and returns a cursor that fetches `rows` rows in its first request.
 fn open_cursor(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
     let mut spans = scan.spans(execution).map_err(|error| execution.subplan_error_or(error))?;
+    // Conditions on later key columns do not bound the ranges, and are tested on each index entry instead.
     let filters = scan.key_filters(execution).map_err(|error| execution.subplan_error_or(error))?;
 
     if let (Spans::Ranges(ranges), Some(filter)) = (&mut spans, filters.first()) {

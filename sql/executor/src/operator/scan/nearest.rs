@@ -110,12 +110,15 @@ impl VectorSearch {
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let query = definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
+        // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
         let corrections = if execution.state.reader.needs_corrections() {
             execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?
         } else {
             RowCorrections::default()
         };
 
+        // The index's graphs know nothing of such rows, and need a usable query vector. Otherwise all entries are
+        // sorted. `breadth` is the number of candidates that a graph search keeps.
         let can_search =
             corrections.is_empty() && query.as_ref().is_some_and(|query| definition.coordinates(query).is_some());
         let breadth = definition.search_breadth(execution.runtime).filter(|_| can_search);
@@ -128,6 +131,7 @@ impl VectorSearch {
             Phase::Search { count: usize::try_from(count).unwrap_or(usize::MAX), breadth }
         });
 
+        // Without a LIMIT, the first fetch takes as many rows as the first search finds.
         let batch_rows =
             if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
         Ok(VectorSearch {
@@ -154,7 +158,7 @@ impl VectorSearch {
 
     /// Returns a cursor over the next rows; `None` when all have been returned. Without `needs_rows`, the cursor may
     /// return only their keys.
-    pub(super) fn next_cursor(
+    pub(super) fn cursor_for_next_rows(
         &mut self,
         node: NodeRef<Scan>,
         scan: &NearestScan,
@@ -174,6 +178,7 @@ impl VectorSearch {
                         let Some(((distance, key), row)) = record else { break };
                         let key = Bytes::copy_from_slice(key);
                         self.batch.push_back((Distance(u64::from_be_bytes(*distance)), key.clone()));
+                        // Only a corrected row carries its value, because storage cannot supply it.
                         if !row.is_empty() {
                             return Ok(Some(IndexCursor::of_row(key, Bytes::copy_from_slice(row))));
                         }
@@ -220,6 +225,7 @@ impl VectorSearch {
         // Sorting comes next, unless this round finds a reason for another search or for the end.
         self.phase = Phase::Sort;
         let query = self.query.clone().unwrap_or_default();
+        // The entries, each about as large as the query, must fit into one response with some margin.
         if count > MAX_CANDIDATES || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
             return Ok(());
         }
@@ -235,6 +241,7 @@ impl VectorSearch {
             keep_nearest(&mut nearest_entries, count);
         }
 
+        // Count the entries that satisfy conditions such as `distance < 0.3`.
         let mut count_within_bounds = 0;
         while count_within_bounds < nearest_entries.len()
             && is_within_bounds(scan, nearest_entries[count_within_bounds].0, execution)?
@@ -253,6 +260,7 @@ impl VectorSearch {
             self.phase = Phase::Search { count: count * ROUND_GROWTH_FACTOR, breadth };
         }
 
+        // Each round finds the earlier rounds' rows again, so only new ones are queued.
         for (distance, key) in nearest_entries {
             let is_new = self.returned_keys.insert(key.clone());
             if is_new {
@@ -294,6 +302,7 @@ impl VectorSearch {
             sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
         };
 
+        // First the rows that the snapshot sees but storage lacks, then all stored index entries.
         for row in &self.corrections.extra {
             let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {

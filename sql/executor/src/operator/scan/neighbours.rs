@@ -40,7 +40,7 @@ const MAX_ROUNDS: usize = 16;
 /// The maximum size of the entries and rows that a search reads, in bytes. It bounds the memory of the queues.
 const MAX_READ_BYTES: usize = 16 << 20;
 /// The maximum number of runs in one request.
-const MAX_RUNS_PER_REQUEST: usize = 64;
+const MAX_INDEX_RANGES_PER_REQUEST: usize = 64;
 /// The maximum number of rows that the first radius is chosen for, and that one request fetches.
 const MAX_BATCH_ROWS: usize = 1024;
 /// A cell is split if it has this many entries more than the wanted rows.
@@ -110,6 +110,7 @@ impl NeighbourSearch {
             sorter: None,
         };
 
+        // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
         let corrections = if execution.state.reader.needs_corrections() {
             execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?
         } else {
@@ -124,7 +125,7 @@ impl NeighbourSearch {
     }
 
     /// Returns a cursor over the next row; `None` when all have been returned.
-    pub(super) fn next_cursor(
+    pub(super) fn cursor_for_next_rows(
         &mut self,
         node: NodeRef<Scan>,
         scan: &NearestScan,
@@ -132,6 +133,8 @@ impl NeighbourSearch {
     ) -> SqlResult<Option<IndexCursor>> {
         loop {
             if let Some(sorter) = &mut self.sorter {
+                // The search has given up, and the remaining rows are sorted. A sort key is the distance, then the row
+                // key.
                 let record = sorter.read()?.and_then(|(key, row)| Some((key.get(size_of::<u64>()..)?, row)));
                 return Ok(record
                     .map(|(key, row)| IndexCursor::of_row(Bytes::copy_from_slice(key), Bytes::copy_from_slice(row))));
@@ -193,11 +196,13 @@ impl NeighbourSearch {
         self.entries.clear();
 
         let (cells, larger_cells) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
+        // The covering cells are read with all cells inside them. The larger cells contribute only their own entries.
+        let is_whole = true;
         for cell in cells {
-            self.push_run(scan, cell, true)?;
+            self.push_run(scan, cell, is_whole)?;
         }
         for cell in larger_cells {
-            self.push_run(scan, cell, false)?;
+            self.push_run(scan, cell, !is_whole)?;
         }
         Ok(())
     }
@@ -214,10 +219,11 @@ impl NeighbourSearch {
 
     /// Reads the first entries of the nearest runs within the radius.
     fn read_runs(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+        // A run is an unread key range of the index. One request reads the start of several.
         let mut runs = Vec::new();
         let limit = self.batch_rows + CELL_SPLIT_THRESHOLD;
         let farthest = Distance::from_f64(self.radius);
-        while runs.len() < MAX_RUNS_PER_REQUEST
+        while runs.len() < MAX_INDEX_RANGES_PER_REQUEST
             && least_distance_in(&self.runs) <= farthest
             && let Some(Reverse(run)) = self.runs.pop()
         {
@@ -234,9 +240,10 @@ impl NeighbourSearch {
             if is_crowded && let Some(cell) = run.cell {
                 let children = cell.children();
                 if !children.is_empty() {
-                    self.push_run(scan, cell, false)?;
+                    let is_whole = true;
+                    self.push_run(scan, cell, !is_whole)?;
                     for child in children {
-                        self.push_run(scan, child, true)?;
+                        self.push_run(scan, child, is_whole)?;
                     }
                     continue;
                 }
@@ -252,6 +259,7 @@ impl NeighbourSearch {
                 self.read_bytes += key.len();
             }
 
+            // The unread rest of the range goes back into the queue.
             if let Some(rest) = page.rest {
                 self.runs.push(Reverse((distance, Run { start: rest.start, end: rest.end, cell: run.cell })));
             }
@@ -309,6 +317,7 @@ impl NeighbourSearch {
         corrections: &RowCorrections,
         execution: &mut Execution,
     ) -> SqlResult<()> {
+        // The search is over, so free its queues.
         self.runs = DistanceQueue::new();
         self.entries = DistanceQueue::new();
         self.rows = DistanceQueue::new();
@@ -318,6 +327,7 @@ impl NeighbourSearch {
             sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
         };
 
+        // First the rows that the snapshot sees but storage lacks, then all stored rows.
         for row in &corrections.extra {
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
             push(self.row_distance(&node, scan, (&row.key, &row.value), execution)?, &key, &row.value)?;

@@ -14,7 +14,7 @@ use crate::{execution::Execution, hash_table::KeySet};
 /// The interval, in rows, at which a scan tunes its decoder. After the first interval, columns that the filter does not
 /// read are decoded only for matching rows. After every interval, the current row's enum labels are cached. The number
 /// is prime so that periodic data does not always yield the same labels.
-const LONG_SCAN_ROWS: u64 = 61;
+const DECODER_TUNING_INTERVAL_ROWS: u64 = 61;
 
 pub(super) struct ScanProjection {
     /// Decodes the columns that are loaded before the filter is tested.
@@ -107,7 +107,7 @@ impl ScanProjection {
         execution: &mut Execution,
     ) -> SqlResult<bool> {
         self.row_count += 1;
-        if self.row_count.is_multiple_of(LONG_SCAN_ROWS) && self.index_entry.is_none() {
+        if self.row_count.is_multiple_of(DECODER_TUNING_INTERVAL_ROWS) && self.index_entry.is_none() {
             self.update_decoders(node, value)?;
         }
 
@@ -153,10 +153,13 @@ impl ScanProjection {
         Ok(true)
     }
 
-    /// Tunes the decoders of a long scan; see [`LONG_SCAN_ROWS`]. `value` is the current row's stored value.
+    /// Tunes the decoders of a long scan; see [`DECODER_TUNING_INTERVAL_ROWS`].
+    /// `value` is the current row's stored value.
     #[cold]
     fn update_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
-        if self.row_count == LONG_SCAN_ROWS && !node.filter.is_empty() {
+        // The scan has proved long. From now on, columns that the filter does not read are decoded only for rows that
+        // pass.
+        if self.row_count == DECODER_TUNING_INTERVAL_ROWS && !node.filter.is_empty() {
             let (early, late): (Vec<_>, Vec<_>) =
                 stored_columns(node).partition(|(_, register)| filter_reads(node, *register));
             self.early_decoder = RowDecoder::new(&node.table, early);
@@ -166,6 +169,7 @@ impl ScanProjection {
                 self.has_system_columns && !system_columns.any(|(register, _)| filter_reads(node, register.index()));
         }
 
+        // Cache this row's enum labels, which saves their lookup in later rows.
         if let Some(late_decoder) = &mut self.late_decoder {
             late_decoder.learn_labels(value)?;
         }

@@ -48,9 +48,11 @@ impl Frame {
 
     /// Returns the positions of the rows in the current row's frame.
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
-        self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
+        let is_end = true;
+        self.positions = [self.locate(!is_end, rows)?, self.locate(is_end, rows)?];
         let [start, end] = self.positions;
 
+        // EXCLUDE cuts a gap into the frame. EXCLUDE TIES retains the current row within that gap.
         let current = self.current..self.current + 1;
         let (excluded, retained) = match rows.node.frame.frame().exclusion {
             FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),

@@ -56,6 +56,7 @@ impl Operator for WindowState {
             self.position = 0;
         }
 
+        // A new partition begins, so each function starts with a fresh state.
         if self.position == 0 {
             self.calls.clear();
             self.calls.resize_with(node.calls.len(), CallState::default);

@@ -78,6 +78,7 @@ impl PartitionReader<'_, '_> {
             return Ok(false);
         }
 
+        // The input is already on the new partition's first row, which only has to be appended.
         self.restore_input_row();
         self.partition.length = 0;
         self.partition.input_position = InputPosition::Inside;
@@ -87,6 +88,7 @@ impl PartitionReader<'_, '_> {
     /// Reads until the partition has `count` rows or ends. Returns the number of rows, at most `count`.
     pub fn read_up_to(&mut self, count: usize) -> SqlResult<usize> {
         while self.partition.length < count && self.partition.input_position == InputPosition::Inside {
+            // The input relies on its registers, in which a buffered row may have been loaded.
             self.restore_input_row();
             let partition = &mut *self.partition;
             if !partition.input.next(&self.node.input, self.execution)? {
@@ -147,6 +149,7 @@ impl PartitionReader<'_, '_> {
             return Ok(());
         }
 
+        // The first buffered row to be loaded displaces the input's current row, which is saved.
         match self.partition.loaded_row.replace(row) {
             Some(loaded_row) if loaded_row == row => return Ok(()),
             Some(_) => {}
@@ -182,6 +185,7 @@ impl PartitionReader<'_, '_> {
     /// Appends the input's current row to the partition.
     fn append(&mut self) -> SqlResult<()> {
         let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
+        // Rows with equal ORDER BY keys form a peer group. These are numbered from 0 in each partition.
         self.execution.encode_group(&self.node.order, key)?;
         let starts_peer_group = starts_group(order_key, key);
         *last_group = if *length == 0 { 0 } else { *last_group + i64::from(starts_peer_group) };

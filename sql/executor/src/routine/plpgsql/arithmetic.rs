@@ -160,6 +160,7 @@ impl IntegerExpr {
         }
     }
 
+    /// The recursive cases of [`Self::evaluate`], kept apart so that its simple cases can be inlined.
     fn evaluate_compound(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
             IntegerExpr::Operation(operator, operands, result_type) => {

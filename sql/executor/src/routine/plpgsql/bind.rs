@@ -149,10 +149,13 @@ impl Variables for Binder<'_, '_, '_> {
     }
 
     fn numbered(&self, number: usize) -> Result<Option<Expr>> {
-        self.named(&[&format!("${number}")], false, true)
+        let is_row = false;
+        let is_required = true;
+        self.named(&[&format!("${number}")], is_row, is_required)
     }
 
     fn fields(&self, parameter: usize) -> Result<Option<Vec<(String, Expr)>>> {
+        // Only a parameter that stands for a whole variable can be expanded into its fields. Parameters count from 1.
         let row_parameter = self
             .binding
             .borrow()
@@ -162,6 +165,7 @@ impl Variables for Binder<'_, '_, '_> {
             .cloned();
         let Some(VariableParameter { variable, .. }) = row_parameter else { return Ok(None) };
 
+        // Each field becomes a parameter of its own.
         let field_reference = |(field_index, name): (usize, &String)| {
             let shape = self.call.shape_of(variable)?;
             let field = Some((field_index, name.clone()));

@@ -141,6 +141,7 @@ impl CompiledFunction {
         let cached = FUNCTIONS.with_borrow(|functions| {
             functions.get(&function.oid)?.iter().find(|compiled| is_same_variant(compiled)).cloned()
         });
+        // The cached form is stale if the function was replaced, or if a type name in it now means another type.
         if let Some(cached) = cached
             && cached.definition.as_ref().is_some_and(|definition| is_same_definition(definition, function))
             && cached.has_same_types(frame)
@@ -174,6 +175,7 @@ impl CompiledFunction {
         CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
     }
 
+    /// Parses a body. The fields that describe parameters and result keep the defaults that suit a DO block.
     fn parse(frame: &CallFrame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
         let runtime = frame.runtime();
         runtime.activate();
@@ -199,6 +201,7 @@ impl CompiledFunction {
         })
     }
 
+    /// Parses a PL/pgSQL function for the actual types of one call. Fails with 0A000 if it cannot be called that way.
     fn compile_function(
         frame: &CallFrame<'_>,
         function: &Arc<Function>,
@@ -242,7 +245,8 @@ impl CompiledFunction {
         let fields = Vec::from_iter(columns.into_iter().map(|(name, oid)| ResultColumn { name, oid, type_mod: -1 }));
         let has_output_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
         let signature = parser::signature(function, &parameter_types, result_type, options(&runtime));
-        let parsed = CompiledFunction::parse(frame, &function.source, &signature, false)?;
+        let checks_syntax = false;
+        let parsed = CompiledFunction::parse(frame, &function.source, &signature, checks_syntax)?;
 
         Ok(CompiledFunction {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),
@@ -259,11 +263,13 @@ impl CompiledFunction {
 
     /// Returns whether the declared types still mean the same. One that has left the search path is kept.
     fn has_same_types(&self, frame: &CallFrame<'_>) -> bool {
+        // A generation identifies one catalog version with its user and search path. Each needs checking only once.
         let generation = frame.generation();
         if self.declared_types.is_empty() || self.checked_generations.borrow().contains(&generation) {
             return true;
         }
 
+        // Resolve each declared type name again. One that no longer resolves is fine while its old type exists.
         let runtime = frame.runtime();
         runtime.activate();
         let view = frame.view();

@@ -29,9 +29,9 @@ use crate::routine::{
 };
 
 /// The most statements of EXECUTE that are kept for one version of the catalog.
-const MAX_DYNAMIC_QUERIES: usize = 16;
+const MAX_CACHED_EXECUTE_QUERIES: usize = 16;
 /// The length in bytes of the longest such statement.
-const MAX_DYNAMIC_BYTES: usize = 4096;
+const MAX_CACHED_EXECUTE_TEXT_BYTES: usize = 4096;
 
 /// A statement of EXECUTE: its text, the types of its parameters, and its analysed form.
 type DynamicQuery = (Rc<str>, Vec<u32>, Rc<AnalysedQuery>);
@@ -52,11 +52,11 @@ impl DynamicQueries {
 
     /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
     fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<AnalysedQuery>) {
-        let is_stable = text.len() <= MAX_DYNAMIC_BYTES
+        let is_stable = text.len() <= MAX_CACHED_EXECUTE_TEXT_BYTES
             && !query.statements().any(|statement| statement.calls_users() || has_time_constant(statement));
         if is_stable {
             let mut queries = self.0.borrow_mut();
-            queries.truncate(MAX_DYNAMIC_QUERIES - 1);
+            queries.truncate(MAX_CACHED_EXECUTE_QUERIES - 1);
             queries.insert(0, (Rc::clone(text), values.iter().map(|typed| typed.oid).collect(), Rc::clone(query)));
         }
     }
@@ -81,6 +81,7 @@ pub(super) fn execute(
     let is_cacheable = frame.runtime().call_scope().transition_tables.is_empty();
     if is_cacheable && let Some(query) = frame.view().dynamic_queries.get(text, values) {
         purpose.check(&query, text)?;
+        // Locking fails if the catalog has changed meanwhile. The text is then analysed again.
         if with_sql_context(SqlMode::Statement, text, || query.lock(frame))? {
             return Ok(source_of(query, values));
         }
@@ -109,7 +110,8 @@ pub(super) fn execute(
             with_sql_context(SqlMode::Statement, text, || analyse_and_lock(frame, parsed, values))?
         } else {
             check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
-            with_sql_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, false))?
+            let may_commit = false;
+            with_sql_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, may_commit))?
         };
         if let RowSource::Query(query, _) = &source {
             purpose.check(query, text)?;
@@ -131,7 +133,8 @@ pub(super) fn analyse_and_lock(
         let view = frame.view();
         let session = frame.session_snapshot();
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameters_for(values));
-        let query = AnalysedQuery::new(frame, parsed, analyzer, true)?;
+        let is_dynamic = true;
+        let query = AnalysedQuery::new(frame, parsed, analyzer, is_dynamic)?;
         // If the catalog has changed during the wait for the locks, the query is analysed again.
         if query.lock(frame)? {
             return Ok(source_of(Rc::new(query), values));
@@ -170,8 +173,10 @@ fn execute_utility(
         Node::DoStmt(statement) => {
             check_writes("DO")?;
             let code = inline_code(statement)?;
-            let scope = runtime.call_scope().for_function(true, may_commit);
-            let result = StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope)?, code, true));
+            let is_volatile = true;
+            let scope = runtime.call_scope().for_function(is_volatile, may_commit);
+            let checks_syntax = true;
+            let result = StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope)?, code, checks_syntax));
             result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
         }
         Node::ExplainStmt(statement) => {
@@ -302,6 +307,7 @@ fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<
 impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
     pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
+        // A utility statement takes no parameters, so the values of variables are written into its text as constants.
         let parsed = with_statement(sql, |parsed| {
             let binder = Binder::new(self, sql.scope);
             let text = utility::inline_parameter_values(self.frame, parsed, |analyzer, node| {
@@ -316,6 +322,7 @@ impl FunctionCall<'_, '_> {
         })?;
 
         check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
-        with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], true))
+        let may_commit = true;
+        with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], may_commit))
     }
 }

@@ -198,6 +198,7 @@ impl Host for FunctionCall<'_, '_> {
         self.frame.refresh()
     }
     fn end_transaction(&mut self, commits: bool, chains: bool) -> Result<()> {
+        // In an atomic context, such as a function or a transaction block, the caller owns the transaction.
         if self.frame.runtime().call_scope().is_atomic {
             return Err(invalid_termination());
         }

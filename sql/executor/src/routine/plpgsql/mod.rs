@@ -184,6 +184,7 @@ pub(super) fn run_trigger(
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
 pub(super) fn run_event_trigger(frame: &CallFrame<'_>, definition: &Arc<Function>, variables: [&str; 2]) -> Result<()> {
+    // An event trigger has no trigger oid. `Some(0)` still marks the call as one by a trigger.
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::VOID, None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
     for (variable, value) in call.values.iter_mut().zip(variables) {

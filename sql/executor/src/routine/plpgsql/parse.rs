@@ -245,6 +245,7 @@ pub fn validate(
     let signature = Signature { is_validated: true, ..signature };
     let (program, _) = parse_body(&function.source, &signature, catalog, session, true).map_err(locate)?;
 
+    // Variables that hide others are reported as `plpgsql.extra_errors` and `plpgsql.extra_warnings` say.
     let mut shadowing = program.shadowing.into_iter().map(report_to_error).map(locate);
     match extra_check_level("shadowed_variables", &session.extensions) {
         Some(ExtraCheck::Error) => shadowing.next().map_or(Ok(Vec::new()), Err),

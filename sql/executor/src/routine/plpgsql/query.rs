@@ -94,6 +94,7 @@ impl AnalysedQuery {
         let call_outputs =
             Vec::from_iter(outputs.into_iter().map(|(name, argument)| (name, parameter_number(&argument))));
 
+        // Rules may rewrite the statement into several. `main` is the one that gives the result.
         let analyzer::Analysis { statements, main, .. } = frame.report(analyzer.compile(query))?;
         let columns = main.map(|index| &statements[index]).and_then(|statement| {
             let has_rows = match &statement.query().write {
@@ -155,6 +156,7 @@ impl AnalysedQuery {
             if self.main_part == Some(index) {
                 count = frame.run_into(part, parameters, limit, sink)?;
             } else {
+                // The other statements come from rules, and their rows are dropped.
                 frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
             }
         }
@@ -185,6 +187,7 @@ pub(super) struct BoundQuery {
 }
 
 impl BoundQuery {
+    /// Pairs an analysed query with its variables, and prepares the shortcuts that evaluate it without the executor.
     fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
         let runtime = frame.runtime();
         // An expression is simple if its query is a select list of one column and nothing else.
@@ -203,8 +206,9 @@ impl BoundQuery {
 
         if let Some(session) = runtime.host().statements() {
             // The first check ties a statement to the catalog that it was analysed with.
+            let accepts_older = false;
             for part in &query.parts {
-                session.is_valid(&part.nested, false)?;
+                session.is_valid(&part.nested, accepts_older)?;
             }
         }
 
@@ -230,8 +234,10 @@ impl BoundQuery {
         let Some(session) = runtime.host().statements() else {
             return Ok(has_same_catalog && self.search_path == runtime.schemas());
         };
+        // A query that looks up objects while it runs needs the newest catalog. Any other may keep an older one.
+        let accepts_older = has_same_catalog || !self.looks_up_objects;
         for part in &self.query.parts {
-            if !session.is_valid(&part.nested, has_same_catalog || !self.looks_up_objects)? {
+            if !session.is_valid(&part.nested, accepts_older)? {
                 return Ok(false);
             }
         }
@@ -260,6 +266,7 @@ fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
+        // A whole variable is read as a register. A field poses as a subplan, whose callback looks it up by name.
         expr.kind = match parameter.field {
             Some(_) => eval::subplan(SubplanId(number as u32 - 1), expr.ty, -1).kind,
             None => eval::column(ColumnId(parameter.variable as u32), expr.ty, -1).kind,
@@ -308,6 +315,8 @@ pub(super) fn is_object_id_type(type_oid: u32) -> bool {
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
 /// planner inlines.
 fn looks_up_objects(statement: &Statement) -> bool {
+    // Be conservative: count each SQL function, and each mutable built-in that is named like a catalog function or
+    // takes an oid.
     let is_lookup = |oid: &u32| match statement.catalog().function(*oid) {
         Some(function) if oids::object_of(*oid).is_some() => function.language == SQL,
         Some(function) => {
@@ -468,6 +477,7 @@ impl FunctionCall<'_, '_> {
             },
         };
 
+        // Put the form first, where the fast path looks, and drop the least recently used.
         bound.checked_generation.set(frame.generation());
         forms.truncate(MAX_VARIANTS_PER_STATEMENT - 1);
         forms.insert(0, Rc::clone(&bound));
@@ -485,9 +495,11 @@ impl FunctionCall<'_, '_> {
         let session = self.frame.session_snapshot();
         let binder = Binder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
-        let query = AnalysedQuery::new(self.frame, parsed, analyzer, false)?;
+        let is_dynamic = false;
+        let query = AnalysedQuery::new(self.frame, parsed, analyzer, is_dynamic)?;
         let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
 
+        // An assigned string constant is kept as text, to be read later as the target's type.
         let literal =
             sole_string_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
         Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
@@ -507,6 +519,7 @@ impl FunctionCall<'_, '_> {
         let value =
             expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
 
+        // A function in the expression may have changed the catalog, the user or the search path.
         if bound.query.has_effects {
             self.frame.refresh()?;
         }
@@ -528,6 +541,7 @@ impl FunctionCall<'_, '_> {
             Some(id) => self.value_of(id),
             None => {
                 let bound = self.bound_expression(sql)?;
+                // A condition over integers and booleans can be computed on machine integers.
                 if let (Some(integer_expr), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
                     && let Some(truth) = integer_expr.evaluate(self, &bound.binding)
                 {
@@ -561,6 +575,7 @@ impl FunctionCall<'_, '_> {
     /// Evaluates an expression that is not simple by running its query, which must give one column and at most one row.
     #[inline(never)]
     fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
+        // A second row is read only to report that there is more than one.
         let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
 
@@ -585,6 +600,7 @@ impl FunctionCall<'_, '_> {
         loop {
             let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
             purpose.check(&bound.query, &sql.text)?;
+            // If the catalog has changed during the wait for the locks, the statement is analysed again.
             if with_sql_context(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
                 return Ok(Some(bound));
             }

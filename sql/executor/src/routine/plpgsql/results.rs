@@ -94,6 +94,7 @@ impl CallResult {
         function: &CompiledFunction,
         listed_columns: Option<Vec<ResultColumn>>,
     ) -> Result<Self> {
+        // The fields of a `record` result come from the output parameters, or else from the caller's column list.
         let expected = match function.result_type {
             oid::RECORD => function
                 .output_row

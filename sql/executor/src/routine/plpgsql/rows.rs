@@ -108,8 +108,9 @@ fn rows_in_whole_batches(rows: u64) -> u64 {
 }
 
 /// Returns a query that yields the given rows.
-fn query_over(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
+fn query_returning_rows(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
     let runtime = frame.runtime();
+    // The rows are passed as one array of records, which `unnest` expands with a column definition list.
     let types =
         shape.fields.iter().map(|field| format_type(&**runtime.catalog(), &[], field.oid, Some(field.type_mod)));
     let definitions = Vec::from_iter(types.enumerate().map(|(index, name)| format!("c{index} {name}"))).join(", ");
@@ -131,6 +132,7 @@ fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
 }
 
 impl FunctionCall<'_, '_> {
+    /// Starts a FOR loop over a statement's rows: through a cursor if possible, or else by collecting them all now.
     pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
         let frame = self.frame;
         let source = self.prepare_row_source(command, RowConsumer::Cursor)?;
@@ -171,7 +173,9 @@ impl FunctionCall<'_, '_> {
     pub(super) fn start_cursor_loop(&self, name: &str) -> Result<LoopRows> {
         let session = self.frame.session()?;
         let shape = RowShape::of_result((*session.cursor_statement(name)?).as_ref());
-        session.pin_cursor(name, true);
+        // Pinning keeps the loop's body from closing the cursor.
+        let is_pinned = true;
+        session.pin_cursor(name, is_pinned);
         Ok(LoopRows::new(shape, Rows::new(), Some(name.to_owned())))
     }
 
@@ -200,7 +204,8 @@ impl FunctionCall<'_, '_> {
     pub(super) fn end_loop(&mut self, rows: LoopRows) {
         self.data_modifying_loop_count -= usize::from(rows.writes);
         if let (Some(name), Ok(session)) = (rows.cursor, self.frame.session()) {
-            session.pin_cursor(&name, false);
+            let is_pinned = false;
+            session.pin_cursor(&name, is_pinned);
             // An error may have closed the cursor already.
             drop(session.close_cursor(&name));
         }
@@ -220,7 +225,7 @@ impl FunctionCall<'_, '_> {
             // A cursor needs a single query. Anything else runs now, and the cursor reads its stored rows.
             if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
                 let shape = columns(&source)?;
-                source = query_over(frame, &shape, source.collect(frame)?)?;
+                source = query_returning_rows(frame, &shape, source.collect(frame)?)?;
             }
 
             match &source {
@@ -255,6 +260,7 @@ impl FunctionCall<'_, '_> {
 
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
+            // Repeated fetches from one cursor reuse the description of its columns.
             let shape = match self.last_fetched_statement.take() {
                 Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
                 _ => RowShape::of_result((*statement).as_ref()),

@@ -183,6 +183,7 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
     Ok(TypedValue { value: cast(frame, TypedValue::new(value, base), base, type_mod)?, oid: base, type_mod })
 }
 
+/// The general case of [`cast`], for rows, domains and conversions that need a cast expression.
 fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     let runtime = frame.runtime();
     runtime.activate();
@@ -203,6 +204,7 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
         value => value,
     };
 
+    // The cast's built-in functions must be able to look up both types, which may be user-defined.
     kernel::register_type(from);
     kernel::register_type(to);
     let expression = cast_expression(frame, (from, to, type_mod))?;

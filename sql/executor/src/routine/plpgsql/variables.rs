@@ -153,6 +153,7 @@ impl FunctionCall<'_, '_> {
         if target.path.is_empty() { self.store(target.variable, new) } else { self.store_part(target, new) }
     }
 
+    /// Assigns a field, an element or a slice of a variable. A single field or element is changed in place.
     #[inline(never)]
     fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let id = target.variable;
@@ -214,6 +215,7 @@ impl FunctionCall<'_, '_> {
             }
         }
 
+        // Any other subscript changes the array's bounds or is an error, so it works on a copy.
         let array = if let Value::Array(array) = &self.values[id] { Array::clone(array) } else { Array::empty() };
         self.values[id] = Value::Array(Box::new(array.set_element(&[index], as_element(value))?));
         Ok(())
@@ -396,6 +398,7 @@ impl FunctionCall<'_, '_> {
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
         let container = constant(old.value, old.oid);
         let part_type = if is_slice { old.oid } else { element_type };
+        // Build the SQL subscript expression over constants, so that SQL's own rules for arrays apply.
         let mut access = tree::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
         let evaluate = |access: tree::Subscript, type_oid: u32| {
             let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
@@ -423,6 +426,7 @@ impl FunctionCall<'_, '_> {
                 return Err(type_mismatch_error("jsonb subscript does not support slices"));
             };
             let key = self.value_of_expression(key)?;
+            // In `jsonb` an integer subscript selects an array element. Any other is a key.
             let key_type = if is_json && key.value.as_i64().is_some() { oid::INT4 } else { oid::TEXT };
             upper.push(Some(constant(cast(self.frame, key, key_type, -1)?, key_type)));
         }
@@ -552,6 +556,7 @@ impl FunctionCall<'_, '_> {
             return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
         };
 
+        // Find the loop variable's type: it must be an array exactly if slices are requested.
         let variable_type = match destination {
             Destination::List(targets) => match &targets[..] {
                 [Target { variable, path }] => match path.first() {

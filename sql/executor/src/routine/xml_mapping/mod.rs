@@ -137,7 +137,9 @@ impl XmlMapping<'_, '_> {
             None => error,
         };
 
-        let scope = self.runtime.call_scope().for_function(false, false);
+        let is_volatile = false;
+        let may_commit = false;
+        let scope = self.runtime.call_scope().for_function(is_volatile, may_commit);
         let result = StackGuard::run(|| {
             let frame = CallFrame::new(self.runtime, &scope)?;
             let mut last_result = None;
@@ -152,6 +154,7 @@ impl XmlMapping<'_, '_> {
             let runtime = frame.runtime();
             consume(&runtime, columns, rows)
         });
+        // The statements have replaced the thread's current catalog. Restore the caller's.
         self.runtime.activate();
         result
     }
@@ -264,6 +267,7 @@ impl XmlMapping<'_, '_> {
         })
     }
 
+    /// Fetches `count` rows from the cursor `name`, and writes them as XML.
     fn write_cursor(&self, name: &str, count: i32, out: &mut String) -> Result<()> {
         let statement = self.session()?.cursor_statement(name)?;
         let statement = (*statement).as_ref();
@@ -273,6 +277,7 @@ impl XmlMapping<'_, '_> {
         let mut values = batch.values.into_iter();
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
 
+        // The cursor's own catalog knows the types of its columns.
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());
         self.write_rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)

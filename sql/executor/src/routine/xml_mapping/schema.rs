@@ -192,6 +192,7 @@ impl<'m> SchemaWriter<'m> {
         Ok(parameters.fold(name.to_owned(), |prefix, parameter| format!("{prefix}_{parameter}")))
     }
 
+    /// Writes the XML Schema definition of one SQL type. A domain restricts its base type.
     fn write_simple_type(&mut self, type_oid: u32) -> Result<()> {
         if type_oid == oid::XML {
             _ = writeln!(self.out, "{ANY_CONTENT_XSD}");
