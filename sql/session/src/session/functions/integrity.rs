@@ -109,7 +109,7 @@ impl Session {
 
         for table in tables {
             self.begin_statement(CHECK_TABLE_FUNCTION)?;
-            self.open_transaction(false)?;
+            self.ensure_open_transaction()?;
             let faults = self.check_table(oids::of(table.id)).await;
             self.rollback();
 

@@ -159,13 +159,13 @@ pub(crate) async fn large_object_function(
         }
         "lo_open" => open_large_object(access, oid, number(1)).await,
         "lo_close" => {
-            let descriptors = &mut access.open(false)?.large_objects;
+            let descriptors = &mut access.ensure_open()?.large_objects;
             descriptors.get(descriptor)?;
             descriptors.0[descriptor as usize] = None;
             Ok(Datum::Int4(0))
         }
         "lo_tell" | "lo_tell64" => {
-            position_result(name, descriptor, access.open(false)?.large_objects.get(descriptor)?.position)
+            position_result(name, descriptor, access.ensure_open()?.large_objects.get(descriptor)?.position)
         }
         "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, descriptor, number(1), number(2)).await,
         "lowrite" => write_descriptor(access, descriptor, data).await,
@@ -209,7 +209,7 @@ async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlR
 
     // Under READ COMMITTED this takes a fresh snapshot, which sees the commits of the lock's former holders.
     let txn = access.txn().await?;
-    if access.open(false)?.isolation.keeps_snapshot() {
+    if access.ensure_open()?.isolation.keeps_snapshot() {
         let snapshot = txn.read_ts().await?;
         if locked_rows.iter().any(|row| row.commit_ts > snapshot) {
             return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
@@ -298,7 +298,7 @@ async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> Sq
     objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     objects.delete(oid).await?;
 
-    for slot in &mut access.open(false)?.large_objects.0 {
+    for slot in &mut access.ensure_open()?.large_objects.0 {
         slot.take_if(|open| open.oid == oid);
     }
     Ok(())
@@ -317,7 +317,7 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     let privileges = if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT };
     permitted_metadata(access, &objects, oid, privileges).await?;
 
-    let open = access.open(false)?;
+    let open = access.ensure_open()?;
     // As in PostgreSQL, a read-only descriptor keeps seeing the object as it is now.
     let snapshot = (!writes).then_some(objects);
     let savepoints = open.savepoints.len();
@@ -332,7 +332,7 @@ async fn read_or_seek(
     amount: i64,
     whence: i64,
 ) -> SqlResult<Datum> {
-    let open = access.open(false)?.large_objects.get(number)?.clone();
+    let open = access.ensure_open()?.large_objects.get(number)?.clone();
     let objects = if let Some(snapshot) = open.snapshot { snapshot } else { current_large_objects(access).await? };
     let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
 
@@ -348,7 +348,7 @@ async fn read_or_seek(
         (target, position_result(name, number, target))
     };
 
-    access.open(false)?.large_objects.get(number)?.position = new_position;
+    access.ensure_open()?.large_objects.get(number)?.position = new_position;
     result
 }
 
@@ -359,7 +359,7 @@ async fn lock_writable_descriptor(
     number: i64,
 ) -> SqlResult<(LargeObjects, LargeObjectDescriptor, Metadata)> {
     access.admit_write(command, false)?;
-    let open = access.open(false)?.large_objects.get(number)?.clone();
+    let open = access.ensure_open()?.large_objects.get(number)?.clone();
     if open.snapshot.is_some() {
         let message = format!("large object descriptor {number} was not opened for writing");
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -373,7 +373,7 @@ async fn lock_writable_descriptor(
 async fn write_descriptor(access: &mut TransactionAccess<'_>, number: i64, data: &[u8]) -> SqlResult<Datum> {
     let (objects, open, metadata) = lock_writable_descriptor(access, "lowrite()", number).await?;
     write(&objects, open.oid, metadata, open.position, data).await?;
-    access.open(false)?.large_objects.get(number)?.position += data.len() as u64;
+    access.ensure_open()?.large_objects.get(number)?.position += data.len() as u64;
     Ok(Datum::Int4(data.len() as i32))
 }
 

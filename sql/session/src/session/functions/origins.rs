@@ -205,7 +205,7 @@ pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlRes
     let holder = access.view().origin_holder();
 
     let has_id = access.backend.xid() != 0 && !access.transaction.is_as_of();
-    let open = access.open(false)?;
+    let open = access.ensure_open()?;
     let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
     if !(is_eager || has_id || has_written || open.pending.is_some()) {
         return Ok(());

@@ -59,7 +59,7 @@ pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u
     access.txn().await?;
     // Under READ COMMITTED the transaction has no fixed snapshot, so each call computes a new list. Otherwise the first
     // list is kept for the whole transaction.
-    let text = match (access.open(false)?.fixed_snapshot(), access.backend.xid_snapshot()) {
+    let text = match (access.ensure_open()?.fixed_snapshot(), access.backend.xid_snapshot()) {
         (None, _) => {
             // An id that the running statement has assigned is newer than the statement's snapshot.
             let xmax = match access.backend.new_xid().filter(|_| !pg::is_in_user_function()) {

@@ -70,7 +70,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
         if !single {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
-            self.transaction().open(false)?;
+            self.transaction().ensure_open()?;
         }
         if set.local && !self.can_set_local(single)? {
             return Ok(());
@@ -101,7 +101,7 @@ impl SettingsEditor<'_> {
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(false);
         }
-        self.transaction().open(false)?;
+        self.transaction().ensure_open()?;
         Ok(true)
     }
 

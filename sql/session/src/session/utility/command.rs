@@ -192,12 +192,12 @@ impl Session {
 
         // Others may have committed DDL during the lock wait, so move this transaction's changes onto the newest
         // catalog.
-        let txn = self.open_transaction(false)?.txn.clone();
+        let txn = self.ensure_open_transaction()?.txn.clone();
         self.transaction().rebase();
         let base = self.catalog.of(self.backend.database.id);
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && self.open_transaction(false)?.first_snapshot != FirstSnapshot::AtFirstRead;
+                && self.ensure_open_transaction()?.first_snapshot != FirstSnapshot::AtFirstRead;
         let settings = self.view().timed_settings();
         let locks_late = late_lock.is_some();
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
@@ -206,7 +206,7 @@ impl Session {
 
         // The statement works on a copy of the transaction's schema changes, so that a failure leaves them as they
         // were.
-        let open = self.open_transaction(false)?;
+        let open = self.ensure_open_transaction()?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         // The statement may create a temporary object, so the search path must include the temporary schema.
         let may_create = true;
@@ -251,7 +251,7 @@ impl Session {
         }
 
         // DDL in a transaction block gives its transaction an id, which other sessions see in their snapshots.
-        if self.transaction.in_block() && self.open_transaction(false)?.txn.is_some() {
+        if self.transaction.in_block() && self.ensure_open_transaction()?.txn.is_some() {
             xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
 
@@ -547,7 +547,7 @@ impl TransactionAccess<'_> {
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
         // What earlier statements of the transaction have loaded must stay.
-        if let Some(earlier) = &self.open(false)?.pending {
+        if let Some(earlier) = &self.ensure_open()?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
         }
@@ -568,7 +568,7 @@ impl TransactionAccess<'_> {
         self.name_resolution.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
 
-        let open = self.open(false)?;
+        let open = self.ensure_open()?;
         if let Some(current) = &open.pending {
             // The statement worked on a copy, while its functions counted their writes to new tables in the original.
             pending.keep_fills_of(current);

@@ -50,7 +50,7 @@ impl Session {
                 "CLOSE CURSOR"
             }
             ControlStatement::Notify { channel, payload } => {
-                self.open_transaction(false)?;
+                self.ensure_open_transaction()?;
                 self.backend.pending.lock().notify(channel, payload)?;
                 "NOTIFY"
             }
@@ -121,7 +121,7 @@ impl Session {
 impl TransactionAccess<'_> {
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
     fn queue_listen_change(&mut self, change: Change) -> SqlResult<()> {
-        self.open(false)?;
+        self.ensure_open()?;
         self.backend.pending.lock().change(change);
         Ok(())
     }

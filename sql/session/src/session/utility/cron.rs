@@ -47,7 +47,7 @@ impl UtilityStatement for CreatePgCron {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.open_transaction(false)?;
+            session.ensure_open_transaction()?;
 
             // The extension's tables and functions are created by ordinary statements, unless it already exists.
             let mut definitions = Vec::new();

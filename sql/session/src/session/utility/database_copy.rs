@@ -40,7 +40,7 @@ impl Session {
         let guard = self.guard();
         let new_database = self.snapshot().database(name)?;
         let txn = self.transaction().txn().await?;
-        let pending = self.open_transaction(false)?.pending.as_mut().map(Arc::make_mut);
+        let pending = self.ensure_open_transaction()?.pending.as_mut().map(Arc::make_mut);
         let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
 
         let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new_database);
@@ -72,7 +72,7 @@ impl Session {
         // Once the catalog lease is valid, create an empty database. The copy fills it in the same transaction.
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
         let create = DatabaseStatement::Create {
             name: name.clone(),
             owner: None,

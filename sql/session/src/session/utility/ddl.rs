@@ -132,7 +132,7 @@ impl Session {
     /// Runs CREATE TABLE … LIKE: creates the table with the copied columns and constraints, then its indexes and
     /// comments.
     async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
 
         // Replace each LIKE clause by the columns and constraints that it copies, and collect what must follow the
         // table.

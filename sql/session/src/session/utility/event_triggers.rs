@@ -233,7 +233,7 @@ impl EventTriggerRunner<'_> {
             // The command has committed, so its tables are no longer among the transaction's changes.
             written_ids.extend(self.session.snapshot().tables().map(|table| table.id));
         }
-        if let Some(pending) = &self.session.open_transaction(false)?.pending {
+        if let Some(pending) = &self.session.ensure_open_transaction()?.pending {
             written_ids.extend(pending.changes.put.iter().map(|table| table.id));
             written_ids.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
             written_ids.extend(pending.changes.put_objects.iter().map(|object| object.id));
@@ -270,7 +270,7 @@ impl EventTriggerRunner<'_> {
     async fn check_concurrent_command(&mut self) -> SqlResult<()> {
         // If the start triggers have written nothing, their commit needs no check.
         let has_xid = self.session.backend.xid() != 0;
-        let open = self.session.open_transaction(false)?;
+        let open = self.session.ensure_open_transaction()?;
         let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
         if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
             return Ok(());

@@ -133,7 +133,7 @@ impl Session {
         let name = analyzer::ddl::RelationName::qualified(&table.schema, &table.name);
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
 
         // MAINTAIN suffices to choose the index, though ALTER TABLE … CLUSTER ON is for the owner.
         let owner = catalog.protection(&Securable::table(table)).owner;
@@ -337,7 +337,7 @@ fn change_descriptor(
     change: impl FnOnce(&mut TableDescriptor),
 ) -> SqlResult<()> {
     let base = access.catalog.of(access.backend.database.id);
-    let mut pending = access.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+    let mut pending = access.ensure_open()?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
     // `next` copies the descriptor with its version incremented.
     let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
     change(&mut new);

@@ -32,7 +32,7 @@ impl UtilityStatement for CreateMaterializedView {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.open_transaction(false)?;
+            session.ensure_open_transaction()?;
             let tag = match session.create_materialized_view(&self.0).await? {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
@@ -53,7 +53,7 @@ impl UtilityStatement for Refresh {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.open_transaction(false)?;
+            session.ensure_open_transaction()?;
             session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
                 session.commit().await?;
@@ -166,7 +166,7 @@ impl Session {
         let original_protection = allow_owner_to_fill(&mut self.transaction(), &shown)?;
 
         // The query runs as the view's owner, whoever asks for the refresh.
-        let deferred = self.open_transaction(false)?.deferred.lock().count();
+        let deferred = self.ensure_open_transaction()?.deferred.lock().count();
         let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = if concurrently {
             self.replace_rows(&shown, &query).map(|()| 0)
@@ -177,7 +177,7 @@ impl Session {
         };
 
         // A deferred trigger would run as the user who commits.
-        let has_deferred = self.open_transaction(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
+        let has_deferred = self.ensure_open_transaction().is_ok_and(|open| open.deferred.lock().count() > deferred);
         let allowed = if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) };
         self.settings.leave_frames(depth);
 

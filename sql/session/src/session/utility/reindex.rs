@@ -125,7 +125,7 @@ fn concurrent_skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named
 impl Session {
     /// Rebuilds these indexes of the table `id`, or all for `None`. A table that was dropped meanwhile is skipped.
     async fn reindex(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
         // If another version of the collator computed the table's keys, the whole table is rewritten.
         if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
@@ -196,7 +196,7 @@ impl Session {
         };
         let Some(table) = self.snapshot().by_id(id).cloned().filter(has_expressions) else { return Ok(()) };
 
-        self.open_transaction(false)?;
+        self.ensure_open_transaction()?;
         let target = &Target::new(table);
         for index in &target.indexes {
             if index.descriptor.public && index.calls_users() {
@@ -232,7 +232,8 @@ impl Session {
         if !index.public {
             let base = self.catalog.of(self.backend.database.id);
             let complete_at = reader.main().read_ts().await?;
-            let pending = self.open_transaction(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
+            let pending =
+                self.ensure_open_transaction()?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
             // Store a new version of the descriptor. Only snapshots from `complete_at` on may use the index.
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             let is_public = true;

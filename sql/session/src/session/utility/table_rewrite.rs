@@ -173,9 +173,9 @@ impl Session {
         let Some(position) = position else { return Ok(()) };
 
         // Compare the transaction's uncommitted schema changes before and after the triggers.
-        let before = self.open_transaction(false)?.pending.clone();
+        let before = self.ensure_open_transaction()?.pending.clone();
         self.fire_rewrites(position + 1)?;
-        let after = self.open_transaction(false)?.pending.clone();
+        let after = self.ensure_open_transaction()?.pending.clone();
 
         let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));

@@ -30,7 +30,7 @@ impl Session {
         let dropped = tables(OnCommit::Drop);
         emptied.retain(|table| table.family.partitioned_by.is_none());
 
-        let open = self.open_transaction(false)?;
+        let open = self.ensure_open_transaction()?;
         // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
         // `read_only` is safe, because no more statements follow.
         open.read_only = false;
@@ -103,7 +103,7 @@ impl Session {
 
         // The cleanup also runs in a read-only transaction, and the client gets none of its notices.
         let notice_count = self.outbox.notice_count();
-        let was_read_only = self.open_transaction(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
+        let was_read_only = self.ensure_open_transaction().is_ok_and(|open| std::mem::take(&mut open.read_only));
         if let Err(error) = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
