@@ -83,6 +83,13 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     })
     .await;
 
+    // While the table is new, `nearest` reads current rows. Its stale snapshots afterwards must have both rows too.
+    wait::until("both rows are older than any stale snapshot", LIMIT, || async {
+        ensure!(count(&client, "SELECT count(*) FROM past AS OF SYSTEM TIME '-5s'").await? == 2, "not yet");
+        Ok(())
+    })
+    .await;
+
     client.batch_execute("SET flaredb.read_from = 'nearest'").await.expect("a setting");
     let now = "SELECT count(*) FROM past";
     wait::until("what is some seconds old is seen nearby", LIMIT, || async {
