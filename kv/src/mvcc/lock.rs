@@ -133,11 +133,14 @@ impl Lock {
         if let Some(spilled) = &self.spilled {
             spilled.encode(&mut out);
         }
+
+        // The commit copies these two into the version: where the key's previous row went, for writers that wait for
+        // it, and the transaction's single writes of the key, for logical replication.
         if let Some(end) = &self.row_end {
             row_end::encode(end, &mut out);
         }
-
         history::put(&self.history, &mut out);
+
         out.put_slice(&self.value);
         out.freeze()
     }

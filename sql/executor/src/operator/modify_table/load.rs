@@ -103,9 +103,9 @@ impl ModifyTableCall<'_, '_> {
         let backend = self.execution.backend;
         let session = self.session;
         let commit_follows = self.execution.state.writes.commit_follows;
-        // Foreign keys are checked by one join with the parent tables instead of row by row. That needs a fresh event
-        // queue.
-        // The queue of a foreign key's action exists already, and its other events may change the new rows.
+
+        // Foreign keys are checked by one join with the parent tables instead of row by row. A statement that runs as a
+        // foreign key's action shares a queue of events that may change the new rows, so it keeps the checks by row.
         if self.execution.state.writes.queue.is_none() {
             self.execution.trigger_queue().events.join_parents(&session.constraints.spill, commit_follows);
         }
@@ -140,7 +140,8 @@ impl ModifyTableCall<'_, '_> {
         for oid in row_counts.into_keys().take(MAX_PARTITION_WRITERS - load.writers.len()) {
             let table = self.result_table(oid)?;
             let storage_id = table.table().storage_id;
-            // Only the statement's own target, with a full batch, may load files. Otherwise runs are tried.
+            // Only the statement's own target, with a full batch, may ingest files. Otherwise the rows go through the
+            // transaction as sorted runs, each of which is locked by one record.
             let mut writer = if oid == self.node.relation.oid && load.is_full() {
                 backend.begin_load(table.table(), commit_follows)?
             } else {
@@ -163,6 +164,7 @@ impl ModifyTableCall<'_, '_> {
             }
         }
 
+        // If the statement's own target has a writer, all further rows go to it, and it checks their constraints.
         load.checks_rows = load.writers.contains_key(&self.node.relation.oid);
         Ok(())
     }

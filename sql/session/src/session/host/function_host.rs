@@ -60,15 +60,17 @@ impl SessionHost<'_> {
         result
     }
 
-    /// Like [`Self::with_session`], for work that only reads tables or settings, so that it can share its snapshot with other reads.
+    /// Like [`Self::with_session`], for work that only reads tables or settings. It notes no observation, so the reads
+    /// before and after it may share a snapshot.
     pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
 
-        // `work` may have changed the schema, the user or the settings, so drop what was cached.
+        // Work that came through `with_session` may have changed the schema, the user or the settings.
         self.call_state.catalog.take();
         self.call_state.sequences.take();
         self.call_state.has_reentered_session.set(true);
 
+        // The calling function can catch the error, so it must not have row values that the user may not read.
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
             outside(self.function_catalog().redacted(error))
