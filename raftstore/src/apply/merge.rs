@@ -105,8 +105,7 @@ impl ApplyBatch<'_> {
         let peer = source
             .peer_on(self.store)
             .ok_or_else(|| corrupt_entry_error(region, position, "the source was never here"))?;
-        // The tombstone names the region that took over, so that source replicas which missed the merge can learn of
-        // it.
+        // The tombstone names the target, so that source replicas which missed the merge can learn of it.
         let merged = Some((new_region.id, new_region.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));

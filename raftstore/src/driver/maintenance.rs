@@ -58,7 +58,7 @@ impl MaintenanceThread {
             let mut checks = 0_u64;
             loop {
                 handle.disk_free(free_bytes());
-                // Damage is reported once. Compactions stop, because one that reads a damaged file would fail.
+                // Compactions stop, because one that reads a damaged block makes all later writes fail.
                 if !is_damaged && engine.damage().is_set() {
                     is_damaged = true;
                     handle.mark_damaged();

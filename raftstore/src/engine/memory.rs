@@ -231,8 +231,8 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
-        // The index of run locks may name too many, but never too few. So they enter it before the write, and leave
-        // after.
+        // The run index may list a run that is gone, but must never miss one. So a run enters it before the write, and
+        // leaves it afterwards.
         self.observer.before_write(&batch.ops);
         self.runs.before_write(&batch.ops);
 

@@ -136,7 +136,8 @@ impl Replica {
             self.hibernation.end();
             return;
         }
-        // Idle long enough, the leader asks on its heartbeats; it stops ticking only when every follower has agreed.
+        // A leader that has been idle long enough asks its followers, in its heartbeats, to hibernate. It stops ticking
+        // only when all of them have agreed.
 
         self.hibernation.idle_ticks += 1;
         let mut others = self.region.peers.iter().filter(|peer| peer.id != self.peer.id);

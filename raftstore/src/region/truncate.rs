@@ -84,8 +84,7 @@ impl Truncation {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
 
-        // Each time the log has grown by a fixed number of bytes, note the index, so that sizes can be mapped to
-        // indexes.
+        // Sample the log's size at fixed steps, so that a size can be mapped to an index.
         let last_sample = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
         if self.size.total - last_sample >= self.bounds.bytes / SIZE_SAMPLES_PER_FULL_LOG {
             self.size.samples.push_back((LogIndex(last.index), self.size.total));

@@ -207,7 +207,7 @@ impl StoreCore {
 
     /// Wakes the hibernating replicas that depend on `store`, which has fallen silent, restarted or newly appeared.
     fn on_store_lost(&mut self, now: Instant, store: StoreId) {
-        // A planted bug is a deliberate fault, with which tests prove that they would notice it.
+        // Only tests plant this bug: the replicas go on hibernating.
         if self.config.has_planted_bug(Planted::SleepThroughRestart) {
             return;
         }

@@ -82,7 +82,7 @@ impl StoreCore {
         if self.stop_merge_source(source, target, out).is_none() {
             return;
         }
-        // A planted bug is a deliberate fault, with which tests prove that they would notice it.
+        // Only tests plant this bug: the log is deleted before the merge is durable.
         if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
@@ -145,8 +145,8 @@ impl StoreCore {
         }
     }
 
-    /// Handles a source region's request that `target` commit their merge. Answers with the outcome if it is decided.
-    /// Otherwise, if the local peer `to` leads the target, passes the request on to it.
+    /// Handles a source region's request that `target` commit or abandon their merge. Answers with the outcome if it is
+    /// decided. Otherwise, if the local peer `to` leads the target, passes the request on to it.
     fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
         // A tombstone of the source that names this target proves that the merge has committed.
         let source = RegionId(request.source_id);

@@ -125,7 +125,8 @@ pub struct RocksEngine {
     reclaimer: Arc<SpaceReclaimer>,
     ledger: Option<Arc<StateLedger>>,
     damage: Arc<DamageSlot>,
-    /// The last field, so that the directory is unlocked only after the database is dropped.
+    /// The last field, so that the directory is unlocked only after `db` is released. A snapshot may still keep the
+    /// database open.
     _directory_lock: Arc<fs::File>,
 }
 

@@ -200,7 +200,7 @@ impl RunTracker {
         let mut cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut is_valid = if is_forward { cursor.seek_to_first()? } else { cursor.seek_to_last()? };
         while is_valid {
-            // Only a run has a user key. The other records are single locks.
+            // `user_key` is `None` for a record that is a single lock rather than a run.
             if user_key(cursor.key(), cursor.value()).is_some() {
                 let key = Bytes::copy_from_slice(cursor.key());
                 let record = Bytes::copy_from_slice(cursor.value());

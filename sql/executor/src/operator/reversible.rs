@@ -335,7 +335,7 @@ impl ReversibleLimit {
         // A volatile limit may be higher after a rewind, so the input must not treat it as a hard limit.
         let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
 
-        // There is no row before the first, under LIMIT 0, or further beyond an edge.
+        // There is no row before the first, under LIMIT 0, or beyond the stop position.
         let (_, count) = bounds;
         if self.position == 0 && (direction == Direction::Backward || count == Some(0)) {
             return Ok(false);
@@ -345,7 +345,7 @@ impl ReversibleLimit {
         }
 
         match (self.stop_position.take(), direction) {
-            // A step back from an edge returns the row that was returned last.
+            // A step back from the stop position returns the row that was returned last.
             (Some(LimitStopPosition { row: Some(row), .. }), _) => {
                 execution.deserialize(&self.node.input.output, &row).map(|()| true)
             }

@@ -21,7 +21,7 @@ use super::{
     sql::SqlFunction,
 };
 
-/// The maximum number of `CatalogView`s in one `RoutineCache` cache. There is one per combination of catalog version, user
+/// The maximum number of `CatalogView`s in one `RoutineCache`. There is one per combination of catalog version, user
 /// and search path, so functions with SECURITY DEFINER or SET clauses need several.
 const MAX_CATALOG_VIEWS: usize = 12;
 

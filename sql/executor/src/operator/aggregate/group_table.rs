@@ -121,8 +121,7 @@ impl GroupTable {
         self.groups.clear();
         self.position = 0;
 
-        // The spilled rows are sorted by key, so a group's rows are adjacent. It is the only group in memory, at index
-        // 0.
+        // The spilled rows are sorted by key, so a group's rows are adjacent. Only that group is in memory, at index 0.
         loop {
             execution.tick()?;
             row.deserialize(node, execution, &self.record)?;

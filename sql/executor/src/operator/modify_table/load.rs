@@ -78,7 +78,7 @@ impl ModifyTableCall<'_, '_> {
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
 
-        // Setting up bulk writers pays only for a large batch. `checks_rows` means that one already takes all rows.
+        // Setting up bulk writers pays only for a large batch. With `checks_rows`, one writer already takes all rows.
         let min_keys = self.session.reader.main().client().min_run_keys();
         let min_rows = MIN_LOAD_ROWS.min(RUN_LOAD_THRESHOLD_FACTOR * min_keys);
         if !load.checks_rows && (load.is_full() || load.rows.len() >= min_rows) {

@@ -348,7 +348,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         let is_move = false;
         self.queue_events(table, Operation::Insert, [None, Some(row)], is_move)?;
-        // A function that runs before the next row could remove an exclusion conflict, so look for one now.
+        // In a published table, an exclusion conflict must be found before a function can remove it.
         if self.node.effects.is_observed {
             self.check_exclusions_if_published(table)?;
         }
@@ -372,8 +372,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
 
-        // The delete frees unique keys and excluded ranges. Earlier rows must claim theirs first, or they would miss a
-        // conflict with this row.
+        // The delete frees unique keys, so earlier rows must claim theirs first, or they would miss a conflict with
+        // this row. In a published table, the same holds for exclusion constraints.
         self.finish_updates()?;
         self.check_exclusions_if_published(table)?;
         self.writer(table).delete(key, row, is_move)?;
@@ -386,7 +386,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(ModifyOutcome::Written)
     }
 
-    /// Locks the current row. Returns `ModifyOutcome::Stale` if the row has changed since it was read, and otherwise `None`.
+    /// Locks the current row. Returns `ModifyOutcome::Stale` if the row has changed since it was read, and otherwise
+    /// `None`.
     fn lock_and_check_stale(
         &mut self,
         table: &ResultTable,

@@ -71,7 +71,8 @@ fn can_write_ahead(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
     let has_late_calls = node.returning.is_some() || node.view_checks.is_some() || effects.has_triggers;
     // The key columns must stay the same, because a row written ahead takes no other lock than its batch's.
     let keeps_keys = node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?);
-    // Early work shows if a function sees each write, or if volatile calls in SET would be reordered with later ones.
+    // Writing early is noticeable if a function sees each write, or if it would reorder the volatile calls of SET with
+    // later calls.
     let is_noticeable = effects.is_observed || (effects.is_volatile && has_late_calls);
     Ok(keeps_keys
         && matches!(node.old_row, OldRow::Stored { .. })

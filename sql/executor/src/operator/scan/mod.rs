@@ -269,7 +269,7 @@ impl ScanState {
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
-        // Old versions did not come from the index search, so they must pass the whole filter.
+        // The merged rows include old versions that the index search has not tested, so the whole filter applies.
         let skips_last_condition = false;
         while let Some(row) = merge.pop() {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
