@@ -139,8 +139,7 @@ impl FlowControl {
 }
 
 /// Returns how long a write must wait. It queues behind the earlier delayed writes, which end at `queue_ends_at`, and
-/// moves
-/// `queue_ends_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
+/// moves `queue_ends_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
 fn enqueue_delayed_write(queue_ends_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
     if pressure == 0.0 {
         return Duration::ZERO;

@@ -210,7 +210,7 @@ impl FeedStep {
         self.has_advanced = round.has_advanced;
         if round.has_advanced {
             self.backoff = Backoff::LOCK;
-        // Nothing has moved, so wait. After a broadcast without locks, the next round asks a region at once instead.
+        // Without progress, wait. But after a broadcast that has met no lock, the next round asks a region at once.
         } else if !is_cleared && (!broadcasts || !round.locks.is_empty()) {
             let owner = round.locks.keys().next().copied().unwrap_or_default();
             let reason = format!("the change feed waits for the locks of transaction {owner}");

@@ -293,7 +293,7 @@ impl LockSearch<'_> {
             self.records += 1;
         }
 
-        // Record only the part that was scanned, since the index forgets that part.
+        // The index replaces what it knows of the recorded range, so that range must not include unscanned keys.
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();
         }

@@ -38,7 +38,7 @@ impl Round {
             self.locks.entry(lock.start_ts).or_default().push(lock);
         }
 
-        // A full page completes its region's range, and a partial one only the keys before its resume key.
+        // A page completes its whole range, or only the keys before its resume key if it was cut short.
         let mut completed_range = KeyRange::from(page.range.unwrap_or_default());
         if page.more {
             self.has_more = true;

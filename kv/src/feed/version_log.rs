@@ -48,7 +48,6 @@ fn commit_ts_of(version_key: &[u8]) -> Timestamp {
 }
 
 impl VersionKeyChunk {
-    /// Logs one version. A chunk that becomes full is frozen, so that readers can share it.
     fn push(&mut self, version_key: &[u8]) {
         let commit_ts = commit_ts_of(version_key);
         self.min_commit_ts = self.min_commit_ts.min(commit_ts);
@@ -128,6 +127,7 @@ impl VersionLog {
         }
     }
 
+    /// Logs one version. A chunk that becomes full is frozen, so that readers can share it.
     fn push(&mut self, version_key: &[u8]) {
         self.open_chunk.push(version_key);
         if self.open_chunk.bytes() >= self.chunk_bytes {

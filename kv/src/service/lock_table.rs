@@ -355,8 +355,7 @@ impl RowLockTable {
                 wait_count = waits.len();
                 if waits.is_empty() {
                     table.is_reporting_waits.store(false, Ordering::SeqCst);
-                    // Check again. A new waiter may have arrived before the flag was cleared, and started no
-                    // task.
+                    // Check again. A new waiter may have arrived before the flag was cleared, and started no task.
                     if table.wait_edges_to_report().is_empty() || table.is_reporting_waits.swap(true, Ordering::SeqCst)
                     {
                         return;

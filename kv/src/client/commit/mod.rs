@@ -501,7 +501,8 @@ impl CommitDriver {
         } else {
             Vec::new()
         };
-        // After a validation, `validated_ts` fixes the commit timestamp. It only has to lie above the locked rows.
+        // After a validation, `validated_ts` sets the commit timestamp. The lower bound then only has to cover the
+        // versions of the locked rows.
         let min_commit_ts =
             if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
         debug_assert!(

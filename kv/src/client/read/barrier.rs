@@ -224,8 +224,8 @@ impl Client {
         by_leader
     }
 
-    /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its first
-    /// read a round trip. Of a larger range, it is not known which regions will be read.
+    /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its
+    /// first read a round trip. Of a larger range, it is not known which regions will be read.
     fn wake_own_regions(&self, ranges: &[KeyRange]) {
         let regions = self.inner.regions.read();
         let local_store = self.inner.rpc.local_store();
@@ -270,7 +270,7 @@ impl Client {
             }
         }
 
-        // A barrier costs about as much as one remote read, so it pays only from two on.
+        // A barrier costs about as much as one remote read, so it must replace at least two.
         if remote_ranges < 2 {
             return Vec::new();
         }

@@ -161,7 +161,7 @@ impl RequestContext<'_> {
         };
         let part = graph_range.intersect(range)?;
 
-        // If enough keys have changed, a background task takes them into the graph. This search does not wait for it.
+        // From time to time, a background task takes the changed keys into the graph. This search does not wait for it.
         let is_due = cache.lock().begin_update(id, &part, now);
         if is_due {
             self.start_update(id, Arc::clone(&graph), part.clone());
