@@ -119,8 +119,8 @@ impl KeyPlan {
         let table = &self.target().table;
         let reads_many =
             |selection: &Selection| !matches!(&selection.access, Access::Points(points) if points.len() <= 1);
-        // `needs_rounds` is whether the statement needs several round trips in turn. `shape` is an arbitrary number that
-        // tells apart the kinds of statements on one table in the plan's hash.
+        // `needs_rounds` is whether the statement needs several round trips in turn. `shape` is an arbitrary number
+        // that tells apart the kinds of statements on one table in the plan's hash.
         let (needs_rounds, shape) = match self {
             KeyPlan::Read(plan) => (reads_many(&plan.selection), usize::from(plan.limit.is_some())),
             KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),

@@ -121,8 +121,8 @@ impl ConstraintChecks {
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
         let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
 
-        // Foreign keys matter on both sides: for this table's referencing columns, and for its unique keys if it has or
-        // is the target of a foreign key.
+        // An update of a referencing column needs checks. So does an update of a primary or unique key, if the table is
+        // on either side of a foreign key.
         let changes_foreign_key =
             table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
         let unique_indexes = table.indexes.iter().filter(|index| index.unique);

@@ -87,7 +87,7 @@ async fn only_readers_of_a_table_see_its_values() {
         check_handler_detail(session, sql, *redacted).await;
     }
     for sql in DEFINER_CALLS {
-        // PostgreSQL 18 shows these values to both.
+        // PostgreSQL 18 shows these values to the client too, and not only to the handler.
         check_client_detail(session, sql, None).await;
         check_handler_detail(session, sql, Some(DUPLICATE)).await;
     }

@@ -318,7 +318,7 @@ impl CopyIn {
 
         match &mut self.sink {
             CopyInSink::Bulk(writer) if is_line_by_line => {
-                // The writer checks each row anyway, and its error can name the current line, so the parser need not.
+                // The parser need not check constraints: the writer does, and its error can name the current line.
                 self.input.skip_checks();
                 writer.insert(&rows[0], 0, &self.settings).await.map_err(|error| match error.sqlstate {
                     SqlState::UNIQUE_VIOLATION => error,

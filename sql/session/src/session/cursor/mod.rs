@@ -220,7 +220,7 @@ impl Session {
                 return source.run_move(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
 
-            // Resuming the query for each single row is costly, so store a batch if nobody can tell.
+            // Resuming the query for each single row is costly, so compute a batch early if the query allows it.
             if matches!(motion, CursorMotion::By(1)) {
                 source.read_ahead(session)?;
             }
@@ -239,7 +239,7 @@ impl Session {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
-            // Resuming the query for each single row is costly, so store a batch if nobody can tell.
+            // Resuming the query for each single row is costly, so compute a batch early if the query allows it.
             if max_rows == 1 {
                 source.read_ahead(session)?;
             }

@@ -125,7 +125,7 @@ pub(crate) async fn origin_function(
         "advance" => {
             let origin = find_origin(access, name).await?;
             let lsn = datum_to_lsn(arguments.get(1))?;
-            // An origin that a live session holds cannot be moved. `former` is a holder that has ended, if any.
+            // An origin that a live session holds cannot be advanced. `former` is a holder that has ended, if any.
             let former = origin.former_holder(&client).await?;
             let timeline_start = client.timeline_start().await?.0;
             let set = |progress: &mut Progress| {

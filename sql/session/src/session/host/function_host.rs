@@ -197,7 +197,7 @@ impl pg::Host for SessionHost<'_> {
             checked_sequences.swap_remove(index);
         }
 
-        // The privilege check needs the tables that the query writes, since the sequence may belong to one of them.
+        // The sequence of an identity column needs no privilege if the query writes that column's table.
         let write_locks =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
         let sequence =

@@ -132,7 +132,7 @@ impl Backend for SessionHost<'_> {
             snapshot = session.transaction.routines.introspection_catalog(snapshot);
         }
 
-        // A few tables span databases. They get this session's catalog first, and then those of the other databases.
+        // A few system tables describe several databases. They get this session's catalog first, then the others.
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
             Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))

@@ -20,8 +20,8 @@ pub struct SqlNode {
     publisher_connector: Option<Arc<dyn Connector>>,
 }
 
-// Without explicit impls, rustc walks all types of the cached plans again for each `async_trait` method that can reach a
-// `SqlNode`, which takes seconds each time.
+// Without explicit impls, rustc walks all types of the cached plans again for each `async_trait` method that can reach
+// a `SqlNode`, which takes seconds each time.
 #[expect(unsafe_code)]
 const _: () = {
     fn _assert_fields_are_send_and_sync(value: SqlNode) -> impl Send + Sync {
@@ -74,7 +74,7 @@ impl SqlNode {
 /// The node's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
 async fn maintenance_loop(node: Weak<SqlNode>) {
-    // The state that one sweep of garbage passes on to the next.
+    // `postponed` is the state that one sweep of garbage passes on to the next.
     let mut postponed = None;
     while let Some(live_node) = node.upgrade() {
         if let Err(error) = live_node.drop_orphaned_temp().await {

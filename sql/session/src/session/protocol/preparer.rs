@@ -120,7 +120,8 @@ impl Preparer<'_> {
         Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
     }
 
-    /// Plans a parsed command against the session's catalog. `declared` are the parameter types that the client has given.
+    /// Plans a parsed command against the session's catalog. `declared` are the parameter types that the client has
+    /// given.
     pub(crate) fn prepare_command(
         &mut self,
         sql: String,

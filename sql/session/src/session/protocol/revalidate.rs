@@ -194,9 +194,9 @@ impl Preparer<'_> {
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
 
-        // A materialized view that was created WITH NO DATA cannot be read.
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {
+            // A materialized view that was created WITH NO DATA cannot be read.
             plan.target().table.check_populated()?;
         }
 

@@ -212,7 +212,7 @@ impl Session {
                 return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
             }
 
-            // Of the transaction statements, a function may run only those that neither begin nor end a transaction.
+            // Of the transaction statements, a function may run only those that set modes or import a snapshot.
             let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
             if let PlanKind::Control(statement) = &prepared.plan.kind
                 && matches!(&**statement, ControlStatement::Transaction(_))
@@ -380,8 +380,8 @@ impl Session {
             return Ok(running);
         }
 
-        // A write that locks all that it reads ("blind") and a single read need no snapshot. Nor does the start of a
-        // READ COMMITTED block. They save the request for a fresh timestamp.
+        // Save the request for a start timestamp where its snapshot is never read: for a write that locks all that it
+        // reads ("blind"), for a single read, and in a READ COMMITTED block.
         let access = &mut self.transaction();
         let is_blind = reads_newest && !is_retry && is_blind_write(access, plan)?;
         let is_one_read =
@@ -704,8 +704,8 @@ impl Session {
     }
 }
 
-/// Returns whether the statement may send lock requests before it needs its snapshot. A user's function could change the
-/// schema, which needs a current start timestamp.
+/// Returns whether the statement may send lock requests before it needs its snapshot. A user's function could change
+/// the schema, which needs a current start timestamp.
 fn starts_with_row_locks(plan: &StatementPlan) -> bool {
     match &plan.kind {
         PlanKind::Key(key_plan) => key_plan.writes() || key_plan.locks(),
@@ -720,7 +720,8 @@ fn is_blind_write(access: &mut TransactionAccess<'_>, plan: &StatementPlan) -> S
 }
 
 /// Runs a key plan (direct key accesses). A write runs to its end; a scan may return a source of further rows.
-/// `may_speculate` lets a write read from a follower. `links` is the state for checking foreign keys.
+/// `may_speculate` lets a write read from a follower. `links` is the state for checking foreign keys and deferrable
+/// constraints.
 fn run_key_plan<'a>(
     access: &'a mut TransactionAccess<'_>,
     statement: &'a StatementPlan,

@@ -69,7 +69,8 @@ impl Session {
             let deadline =
                 self.deadline.replace(self.deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
             let result: SqlResult<_> = async {
-                // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
+                // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has
+                // read.
                 let is_retry = true;
                 let mut running = self.start_plan(portal, bound.clone(), single, is_retry).await?;
                 while self.fetch_key_rows(&mut running).await? {}

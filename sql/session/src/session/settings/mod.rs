@@ -71,7 +71,8 @@ enum SettingKind {
     Duration,
     /// Like `Duration`, but at least 1 ms.
     PositiveDuration,
-    /// An option of the client's socket. It is shown as a plain number in the setting's unit, and 0 selects the default.
+    /// An option of the client's socket. It is shown as a plain number in the setting's unit, and 0 selects the
+    /// default.
     SocketOption,
     /// A time zone name or a UTC offset.
     TimeZone,
@@ -242,7 +243,8 @@ pub(super) fn needs_superuser(name: &str) -> bool {
         || descriptions::context_of(name).starts_with("superuser")
 }
 
-/// The names of the settings that show the session's [`SessionIdentity`]. Only [`Settings::switch_identity`] changes them.
+/// The names of the settings that show the session's [`SessionIdentity`]. Only [`Settings::switch_identity`] changes
+/// them.
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
@@ -388,7 +390,8 @@ struct FunctionFrame {
 #[derive(Clone, Debug)]
 struct StoredValues {
     builtin: Vec<String>,
-    /// Whether each of `builtin` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
+    /// Whether each of `builtin` was set by the session, its client, its role or its database. The others follow ALTER
+    /// SYSTEM.
     assigned: [bool; BUILTIN_SETTINGS.len()],
     custom: BTreeMap<String, String>,
     identity: SessionIdentity,
@@ -916,8 +919,7 @@ impl Settings {
     }
 
     /// Stores the valid value of the built-in setting at this index of [`BUILTIN_SETTINGS`], and updates what is
-    /// derived from it.
-    /// Returns the change if ParameterStatus reports this setting.
+    /// derived from it. Returns the change if ParameterStatus reports this setting.
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.builtin[at] == value {
             return None;

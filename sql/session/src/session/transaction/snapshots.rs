@@ -32,7 +32,7 @@ impl TransactionAccess<'_> {
         }
 
         let txn = self.txn().await?;
-        // Only a snapshot that this transaction has taken at or after its start is protected by its start timestamp.
+        // The transaction's start timestamp protects only snapshots from that time on against garbage collection.
         if self.ensure_open()?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
