@@ -91,7 +91,11 @@ impl CachedQuery {
 
             let Some(table) = oids::id_of(oid).and_then(|id| catalog.by_id(id)) else { continue };
             let mode = if written_oids.contains(&oid) {
-                table.check_changeable()?;
+                if let Err(error) = table.check_changeable() {
+                    // As in PostgreSQL, a missing privilege is reported first.
+                    statement.check_privileges()?;
+                    return Err(error);
+                }
                 Mode::RowExclusive
             } else if row_locked_oids.contains(&oid) {
                 Mode::RowShare
