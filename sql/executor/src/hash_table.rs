@@ -11,46 +11,49 @@ use table::spill::{RecordCursor, RecordStore, SpillSpace};
 #[derive(Default)]
 pub(crate) struct KeyTable {
     /// The hash of each key, and its index in insertion order.
-    slots: HashTable<(u64, usize)>,
+    hash_slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
-    keys: Vec<u8>,
-    /// Where each key ends in `keys`.
-    ends: Vec<usize>,
+    key_bytes: Vec<u8>,
+    /// Where each key ends in `key_bytes`.
+    key_end_offsets: Vec<usize>,
 }
 
 impl KeyTable {
     /// Returns the index of `key` in insertion order, if it is in the table.
     pub fn find(&self, key: &[u8]) -> Option<usize> {
-        self.find_hashed(self.hasher.hash_one(key), key)
+        self.find_with_hash(self.hasher.hash_one(key), key)
     }
 
     /// Inserts `key` if it is absent. Returns its index in insertion order, and whether it is new.
     pub fn insert(&mut self, key: &[u8]) -> (usize, bool) {
         let hash = self.hasher.hash_one(key);
-        if let Some(number) = self.find_hashed(hash, key) {
+        if let Some(number) = self.find_with_hash(hash, key) {
             return (number, false);
         }
 
-        let number = self.ends.len();
-        self.keys.extend_from_slice(key);
-        self.ends.push(self.keys.len());
-        self.slots.insert_unique(hash, (hash, number), |slot| slot.0);
+        let number = self.key_end_offsets.len();
+        self.key_bytes.extend_from_slice(key);
+        self.key_end_offsets.push(self.key_bytes.len());
+        self.hash_slots.insert_unique(hash, (hash, number), |slot| slot.0);
         (number, true)
     }
 
     /// Returns the key whose index in insertion order is `number`.
     pub fn key(&self, number: usize) -> &[u8] {
-        let start = if number == 0 { 0 } else { self.ends[number - 1] };
-        &self.keys[start..self.ends[number]]
+        let start = if number == 0 { 0 } else { self.key_end_offsets[number - 1] };
+        &self.key_bytes[start..self.key_end_offsets[number]]
     }
 
     /// Returns the allocated memory in bytes.
     pub fn bytes(&self) -> usize {
-        self.slots.allocation_size() + self.keys.capacity() + self.ends.capacity() * size_of::<usize>()
+        self.hash_slots.allocation_size()
+            + self.key_bytes.capacity()
+            + self.key_end_offsets.capacity() * size_of::<usize>()
     }
 
-    fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        let (_, number) = self.slots.find(hash, |&(slot_hash, number)| slot_hash == hash && self.key(number) == key)?;
+    fn find_with_hash(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        let (_, number) =
+            self.hash_slots.find(hash, |&(slot_hash, number)| slot_hash == hash && self.key(number) == key)?;
         Some(*number)
     }
 }
@@ -58,25 +61,29 @@ impl KeyTable {
 /// A hash set whose keys can spill to disk, while their hashes stay in memory. It is for callers that need the answer
 /// to each lookup immediately, and so cannot use an external sort.
 pub(crate) struct KeySet {
-    /// The hash of each key, and its index in `keys`.
-    slots: HashTable<(u64, usize)>,
+    /// The hash of each key, and its index in `key_store`.
+    hash_slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
-    keys: RecordStore,
+    key_store: RecordStore,
 }
 
 impl KeySet {
     pub fn new(space: &SpillSpace) -> Self {
-        KeySet { slots: HashTable::new(), hasher: DefaultHashBuilder::default(), keys: RecordStore::new(space) }
+        KeySet {
+            hash_slots: HashTable::new(),
+            hasher: DefaultHashBuilder::default(),
+            key_store: RecordStore::new(space),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.hash_slots.is_empty()
     }
 
     pub fn contains(&mut self, key: &[u8]) -> SqlResult<bool> {
         let hash = self.hasher.hash_one(key);
-        for (_, number) in self.slots.iter_hash(hash).filter(|slot| slot.0 == hash) {
-            if self.keys.get(*number)? == Some(key) {
+        for (_, number) in self.hash_slots.iter_hash(hash).filter(|slot| slot.0 == hash) {
+            if self.key_store.get(*number)? == Some(key) {
                 return Ok(true);
             }
         }
@@ -90,16 +97,16 @@ impl KeySet {
         }
 
         let hash = self.hasher.hash_one(key);
-        let number = self.slots.len();
-        self.keys.push(key)?;
-        self.slots.insert_unique(hash, (hash, number), |slot| slot.0);
+        let number = self.hash_slots.len();
+        self.key_store.push(key)?;
+        self.hash_slots.insert_unique(hash, (hash, number), |slot| slot.0);
         Ok(true)
     }
 
     /// Whether some key passes a test. Reads the keys one by one.
     pub fn any(&mut self, test: impl Fn(&[u8]) -> bool) -> SqlResult<bool> {
         let mut position = RecordCursor::default();
-        while let Some(key) = self.keys.read(&mut position)? {
+        while let Some(key) = self.key_store.read(&mut position)? {
             if test(key) {
                 return Ok(true);
             }

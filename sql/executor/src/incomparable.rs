@@ -19,7 +19,7 @@ use crate::{execution::Execution, hash_table::KeySet};
 /// checked against these keys, so a conflict with a key beyond the limit goes unnoticed.
 const MAX_RETAINED_SORT_KEYS: usize = 1024;
 
-type SortValue<'a> = (&'a SortOrder, &'a Value);
+type SortKeyPart<'a> = (&'a SortOrder, &'a Value);
 type OwnedSortKey = Vec<(SortOrder, Value)>;
 
 /// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
@@ -30,14 +30,14 @@ struct RecordKeyChecker {
     /// For each sort key with a field whose type has no order (such as `json`): the key's encoding up to that field. If
     /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
     unorderable_prefixes: KeySet,
-    shapes: RowShapes,
+    record_shapes: RowShapes,
     /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
     /// types, and must be checked against them. `None` once that has happened.
-    first_keys: Option<Vec<(usize, OwnedSortKey)>>,
+    retained_sort_keys: Option<Vec<(usize, OwnedSortKey)>>,
     /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
     /// same prefix with two different types is an error. Empty while all records have the same field types.
     typed_prefixes: KeySet,
-    field_types: BTreeSet<u32>,
+    seen_field_types: BTreeSet<u32>,
 }
 
 impl IncomparableKeys {
@@ -54,7 +54,7 @@ impl IncomparableKeys {
     pub fn check<'a>(
         &mut self,
         sort: usize,
-        key: impl Iterator<Item = SortValue<'a>> + Clone,
+        key: impl Iterator<Item = SortKeyPart<'a>> + Clone,
         execution: &Execution,
     ) -> SqlResult<()> {
         // Only records can hide an incomparable field, so other keys need no tracking.
@@ -64,8 +64,8 @@ impl IncomparableKeys {
 
         let checker = self.0.get_or_insert_with(|| RecordKeyChecker::new(execution));
         let key = Vec::from_iter(key);
-        checker.check_types(sort, &key, execution)?;
-        checker.check_order(sort, &key, execution)
+        checker.check_field_types_match(sort, &key, execution)?;
+        checker.check_fields_orderable(sort, &key, execution)
     }
 }
 
@@ -73,15 +73,15 @@ impl RecordKeyChecker {
     fn new(execution: &Execution) -> Box<Self> {
         Box::new(RecordKeyChecker {
             unorderable_prefixes: KeySet::new(&execution.state.spill),
-            shapes: RowShapes::default(),
-            first_keys: Some(Vec::new()),
+            record_shapes: RowShapes::default(),
+            retained_sort_keys: Some(Vec::new()),
             typed_prefixes: KeySet::new(&execution.state.spill),
-            field_types: BTreeSet::new(),
+            seen_field_types: BTreeSet::new(),
         })
     }
 
     /// Fails with 42883 if an earlier key equals `key` up to a field whose type has no order.
-    fn check_order(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+    fn check_fields_orderable(&mut self, sort: usize, key: &[SortKeyPart], execution: &Execution) -> SqlResult<()> {
         let mut parts = key.iter().enumerate();
         let first_unorderable =
             parts.find_map(|(index, (order, value))| Some((index, order, eval::incomparable_field(value)?)));
@@ -103,7 +103,7 @@ impl RecordKeyChecker {
     }
 
     /// Fails with 42804 if an earlier key equals `key` up to a field that has another type there.
-    fn check_types(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+    fn check_field_types_match(&mut self, sort: usize, key: &[SortKeyPart], execution: &Execution) -> SqlResult<()> {
         // Only an anonymous record (`ROW(…)`) can vary in its field types, so the parts after the last one do not
         // matter.
         let Some(last) = key.iter().rposition(|(order, _)| order.has_anonymous_rows) else { return Ok(()) };
@@ -111,8 +111,8 @@ impl RecordKeyChecker {
 
         // While all records have the same field types, no two keys can conflict, so the keys are only kept.
         let mut rows = (0..).zip(key).filter(|(_, (order, _))| order.has_anonymous_rows);
-        if let Some(first_keys) = &mut self.first_keys
-            && rows.all(|(place, (_, value))| self.shapes.agrees(place, value))
+        if let Some(first_keys) = &mut self.retained_sort_keys
+            && rows.all(|(place, (_, value))| self.record_shapes.agrees(place, value))
         {
             if first_keys.len() < MAX_RETAINED_SORT_KEYS {
                 first_keys.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
@@ -121,7 +121,7 @@ impl RecordKeyChecker {
         }
 
         // The field types vary. The first time, catch up on the keys that were kept.
-        for (sort, key) in self.first_keys.take().unwrap_or_default() {
+        for (sort, key) in self.retained_sort_keys.take().unwrap_or_default() {
             self.check_and_add_typed_prefixes(
                 sort,
                 &Vec::from_iter(key.iter().map(|(order, value)| (order, value))),
@@ -132,7 +132,12 @@ impl RecordKeyChecker {
     }
 
     /// Adds each record field of `key` to `typed_prefixes`. Fails if its prefix is there with another type.
-    fn check_and_add_typed_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
+    fn check_and_add_typed_prefixes(
+        &mut self,
+        sort: usize,
+        key: &[SortKeyPart],
+        execution: &Execution,
+    ) -> SqlResult<()> {
         // Encode the key behind the id of its sort, and note the offset and type of each record field.
         let mut bytes = sort.to_le_bytes().to_vec();
         let mut fields = Vec::new();
@@ -148,13 +153,13 @@ impl RecordKeyChecker {
 
         for field in fields {
             let typed_prefix = |type_oid: u32| [&bytes[..field.offset], &type_oid.to_le_bytes()].concat();
-            for other_type in self.field_types.iter().filter(|other_type| **other_type != field.type_oid) {
+            for other_type in self.seen_field_types.iter().filter(|other_type| **other_type != field.type_oid) {
                 if self.typed_prefixes.contains(&typed_prefix(*other_type))? {
                     return Err(eval::dissimilar_fields(*other_type, field).into());
                 }
             }
 
-            self.field_types.insert(field.type_oid);
+            self.seen_field_types.insert(field.type_oid);
             self.typed_prefixes.insert(&typed_prefix(field.type_oid))?;
         }
         Ok(())

@@ -25,10 +25,10 @@ pub struct Executor {
     root: Input,
     /// How many rows the caller will request. It is passed to the root operator when that starts, and is `None`
     /// afterwards.
-    initial_demand: Option<Demand>,
+    requested_rows: Option<Demand>,
     /// What runs instead of `root` after [`Executor::make_reversible`].
     reversible_root: Option<Box<ReversibleNode>>,
-    source: ResultSource,
+    result_source: ResultSource,
     /// The state that the operators share.
     pub state: ExecutionState,
 }
@@ -63,7 +63,7 @@ impl Executor {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
         let root = Input::default();
         let source = ResultSource::Root;
-        Executor { plan, root, initial_demand: Some(demand), reversible_root: None, source, state }
+        Executor { plan, root, requested_rows: Some(demand), reversible_root: None, result_source: source, state }
     }
 
     /// The plan that runs.
@@ -82,20 +82,20 @@ impl Executor {
     #[inline]
     pub fn step(&mut self, direction: Direction, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
         // Forget the cached session settings: other statements may have changed them between two rows of a cursor.
-        self.state.memo.forget_settings();
+        self.state.expression_memo.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         if let Some(root) = &mut self.reversible_root {
-            return root.step(direction, self.initial_demand.unwrap_or_default(), &mut execution);
+            return root.step(direction, self.requested_rows.unwrap_or_default(), &mut execution);
         }
 
         if direction == Direction::Backward {
             return Err(forward_only());
         }
 
-        if let Some(demand) = self.initial_demand.take() {
+        if let Some(demand) = self.requested_rows.take() {
             self.root.rescan(demand);
         }
-        match (&self.source, &*self.plan.root.kind) {
+        match (&self.result_source, &*self.plan.root.kind) {
             (ResultSource::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution),
             _ => self.root.next(&self.plan.root, &mut execution),
         }
@@ -116,23 +116,23 @@ impl Executor {
 
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         // The row plan is the fallback unless the engine starts.
-        self.source = ResultSource::RowPlan;
-        if let Some(mut run) = operator::columnar::open(scan, &mut execution, export)?
+        self.result_source = ResultSource::RowPlan;
+        if let Some(mut run) = operator::columnar::open_columnar_run(scan, &mut execution, export)?
             && execution.wait(run.start())?
         {
-            self.source = ResultSource::Batches(run);
+            self.result_source = ResultSource::Batches(run);
         }
         Ok(())
     }
 
     /// Returns whether the result must be read with [`Executor::next_batch`] instead of [`Executor::next_row`].
     pub fn has_batches(&self) -> bool {
-        matches!(self.source, ResultSource::Batches(_))
+        matches!(self.result_source, ResultSource::Batches(_))
     }
 
     /// Returns the next batch of the columnar engine with the types of its columns; `None` at the end.
     pub fn next_batch(&mut self, backend: &dyn Backend) -> SqlResult<Option<(RecordBatch, Vec<ColumnType>)>> {
-        let ResultSource::Batches(run) = &mut self.source else { return Ok(None) };
+        let ResultSource::Batches(run) = &mut self.result_source else { return Ok(None) };
         let batch = backend.wait(run.next_batch())??;
         Ok(batch.map(|batch| (batch, run.column_types().to_vec())))
     }
@@ -164,7 +164,7 @@ impl Executor {
         for node in self.plan.nodes() {
             if let NodeKind::Columnar(scan) = &*node.kind
                 && execution.state.instrumentation.get(node.id).is_some_and(|metrics| metrics.loops == 0)
-                && let Some(mut run) = operator::columnar::open(scan, &mut execution, None)?
+                && let Some(mut run) = operator::columnar::open_columnar_run(scan, &mut execution, None)?
             {
                 execution.backend.wait(run.plan_only())?;
                 execution.record(node, |metrics| metrics.columnar = Some(run.explain()));

@@ -34,8 +34,8 @@ pub type TriggerRows = [Option<Vec<Value>>; 2];
 pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
-    slots: Vec<QueuedTrigger>,
-    /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in
+    queued_triggers: Vec<QueuedTrigger>,
+    /// Maps a trigger to its index in `queued_triggers`. The key is (trigger id, relation, operation, index in
     /// `statement_scopes`).
     slot_by_trigger: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     statement_scopes: Vec<StatementTriggerScope>,
@@ -56,14 +56,14 @@ struct QueuedTrigger {
 /// INSERT) on the same relation.
 struct StatementTriggerScope {
     /// OLD TABLE and NEW TABLE, each present only if some trigger references it.
-    tables: [Option<Arc<TransitionTable>>; 2],
+    transition_tables: [Option<Arc<TransitionTable>>; 2],
 }
 
 impl TriggerQueue {
     pub(crate) fn new(spill: &SpillSpace) -> Self {
         TriggerQueue {
             events: EventQueue::new(spill),
-            slots: Vec::new(),
+            queued_triggers: Vec::new(),
             slot_by_trigger: BTreeMap::new(),
             statement_scopes: Vec::new(),
             open_statement_scopes: BTreeMap::new(),
@@ -81,7 +81,7 @@ impl TriggerQueue {
             let tables = triggers
                 .transition_tables
                 .map(|is_wanted| is_wanted.then(|| Arc::new(Mutex::new(RowStore::new(spill)))));
-            self.statement_scopes.push(StatementTriggerScope { tables });
+            self.statement_scopes.push(StatementTriggerScope { transition_tables: tables });
         }
         is_first
     }
@@ -95,7 +95,7 @@ impl TriggerQueue {
         row: &[Value],
     ) -> SqlResult<()> {
         let Some(round) = self.open_statement_scopes.get(&(relation, operation as i16)) else { return Ok(()) };
-        let Some(table) = &self.statement_scopes[*round].tables[side] else { return Ok(()) };
+        let Some(table) = &self.statement_scopes[*round].transition_tables[side] else { return Ok(()) };
         table.lock().push(row)
     }
 
@@ -113,10 +113,14 @@ impl TriggerQueue {
         // An event may spill to disk, so it holds only a slot number that stands for its trigger and transition tables.
         let slot =
             *self.slot_by_trigger.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
-                self.slots.push(QueuedTrigger { trigger: trigger.clone(), statement_scope: round, event_count: 0 });
-                self.slots.len() as u32 - 1
+                self.queued_triggers.push(QueuedTrigger {
+                    trigger: trigger.clone(),
+                    statement_scope: round,
+                    event_count: 0,
+                });
+                self.queued_triggers.len() as u32 - 1
             });
-        self.slots[slot as usize].event_count += 1;
+        self.queued_triggers[slot as usize].event_count += 1;
 
         let deferral = match trigger.deferrable() {
             None => Deferral::Never,
@@ -147,7 +151,7 @@ impl TriggerQueue {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
 
-        let QueuedTrigger { trigger, statement_scope: round, event_count } = &mut self.slots[slot as usize];
+        let QueuedTrigger { trigger, statement_scope: round, event_count } = &mut self.queued_triggers[slot as usize];
         *event_count -= 1;
         // A statement trigger fires once, for the last write of its round.
         if trigger.timing() == Timing::AfterStatement && *event_count > 0 {
@@ -159,7 +163,7 @@ impl TriggerQueue {
             // Reading the transition tables ends the round, so later writes fill new ones.
             self.open_statement_scopes.retain(|_, open_round| *open_round != round);
             tables = self.statement_scopes[round]
-                .tables
+                .transition_tables
                 .clone()
                 .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }

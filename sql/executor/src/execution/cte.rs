@@ -9,36 +9,36 @@ use super::{Demand, Execution, Input, OuterValueTracker};
 /// One WITH query: its running plan, and the rows that it has produced so far.
 pub(super) struct CteState {
     input: Input,
-    rows: RecordStore,
-    outer: OuterValueTracker,
-    record: Vec<u8>,
+    stored_rows: RecordStore,
+    outer_value_tracker: OuterValueTracker,
+    row_buffer: Vec<u8>,
 }
 
 impl Execution<'_> {
     /// Runs `work` on the state of a WITH query. The state is taken out meanwhile, so that `work` can borrow both.
-    fn with_cte<T>(&mut self, cte: usize, work: impl FnOnce(&mut Self, &mut CteState) -> T) -> T {
-        let mut state = self.state.ctes[cte].take().unwrap_or_else(|| {
+    fn with_cte_state<T>(&mut self, cte: usize, work: impl FnOnce(&mut Self, &mut CteState) -> T) -> T {
+        let mut state = self.state.cte_states[cte].take().unwrap_or_else(|| {
             let rows = RecordStore::new(&self.state.spill);
             Box::new(CteState {
                 input: Input::default(),
-                rows,
-                outer: OuterValueTracker::default(),
-                record: Vec::new(),
+                stored_rows: rows,
+                outer_value_tracker: OuterValueTracker::default(),
+                row_buffer: Vec::new(),
             })
         });
 
         let result = work(self, &mut state);
-        self.state.ctes[cte] = Some(state);
+        self.state.cte_states[cte] = Some(state);
         result
     }
 
     /// Starts a scan of a WITH query. The query is run again if the outer columns that it reads have changed.
     pub fn open_cte(&mut self, cte: usize, demand: Demand) {
         let plan = &self.plan.ctes[cte];
-        self.with_cte(cte, |execution, state| {
+        self.with_cte_state(cte, |execution, state| {
             // Rows computed for other values of the outer query's columns are stale, so they are discarded.
-            if state.outer.update(&plan.root, &plan.outer_columns, execution) {
-                state.rows.clear();
+            if state.outer_value_tracker.update(&plan.root, &plan.outer_columns, execution) {
+                state.stored_rows.clear();
                 state.input.rescan(demand.loose());
             }
         });
@@ -53,9 +53,9 @@ impl Execution<'_> {
             self.open_cte(cte, Demand::All);
         }
 
-        self.with_cte(cte, |execution, state| {
+        self.with_cte_state(cte, |execution, state| {
             loop {
-                if let Some(record) = state.rows.read(position)? {
+                if let Some(record) = state.stored_rows.read(position)? {
                     return execution.deserialize(columns, record).map(|()| true);
                 }
 
@@ -73,9 +73,9 @@ impl Execution<'_> {
                 }
 
                 // Store the row for all readers. The next iteration reads it back, which advances `position`.
-                state.record.clear();
-                execution.serialize(&plan.output, &mut state.record);
-                state.rows.push(&state.record)?;
+                state.row_buffer.clear();
+                execution.serialize(&plan.output, &mut state.row_buffer);
+                state.stored_rows.push(&state.row_buffer)?;
             }
         })
     }
@@ -85,7 +85,7 @@ impl Execution<'_> {
     pub fn finish_writing_ctes(&mut self) -> SqlResult<()> {
         for (cte, plan) in self.plan.ctes.iter().enumerate().rev().filter(|(_, plan)| plan.writes) {
             self.open_cte(cte, Demand::All);
-            while self.with_cte(cte, |execution, state| state.input.next(&plan.root, execution))? {}
+            while self.with_cte_state(cte, |execution, state| state.input.next(&plan.root, execution))? {}
         }
         Ok(())
     }

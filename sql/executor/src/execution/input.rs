@@ -86,7 +86,7 @@ pub(crate) trait AnyOperator: Send {
 
 /// How far an [`Input`] has been read.
 #[derive(Clone, Copy, Default)]
-enum Phase {
+enum InputPhase {
     #[default]
     End,
     /// A rescan was requested, and the operator has not been told yet.
@@ -98,13 +98,13 @@ enum Phase {
 #[derive(Default)]
 pub(crate) struct Input {
     operator: Option<Box<dyn AnyOperator>>,
-    phase: Phase,
+    phase: InputPhase,
 }
 
 impl Input {
     /// Restarts the input. The restart is lazy: it takes effect at the next call of [`Input::next`].
     pub fn rescan(&mut self, demand: Demand) {
-        self.phase = Phase::Start(demand);
+        self.phase = InputPhase::Start(demand);
     }
 
     /// Loads the input's next row into the registers (value slots), like [`Operator::next`]. Keeps returning `false`
@@ -113,9 +113,9 @@ impl Input {
     pub fn next(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         execution.tick()?;
         if execution.state.instrumentation.is_empty() {
-            self.advance(node, execution)
+            self.fetch_row(node, execution)
         } else {
-            self.advance_measured(node, execution)
+            self.fetch_row_instrumented(node, execution)
         }
     }
 
@@ -128,25 +128,25 @@ impl Input {
 
     /// Fetches the next row from the input's operator. First creates or restarts the operator if that is pending.
     #[inline]
-    fn advance(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
+    fn fetch_row(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         let operator = self.operator.get_or_insert_with(|| (execution.state.create_operator)(node));
         match self.phase {
-            Phase::End => return Ok(false),
-            Phase::Start(demand) => operator.rescan_node(node, execution, demand)?,
-            Phase::Rows => {}
+            InputPhase::End => return Ok(false),
+            InputPhase::Start(demand) => operator.rescan_node(node, execution, demand)?,
+            InputPhase::Rows => {}
         }
 
         let has_row = operator.next_of_node(node, execution)?;
-        self.phase = if has_row { Phase::Rows } else { Phase::End };
+        self.phase = if has_row { InputPhase::Rows } else { InputPhase::End };
         Ok(has_row)
     }
 
-    /// Like [`Input::advance`], and also records the node's rows and time for EXPLAIN ANALYZE.
+    /// Like [`Input::fetch_row`], and also records the node's rows and time for EXPLAIN ANALYZE.
     #[cold]
-    fn advance_measured(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let is_first_row = matches!(self.phase, Phase::Start(_));
+    fn fetch_row_instrumented(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
+        let is_first_row = matches!(self.phase, InputPhase::Start(_));
         let start_time = execution.backend.elapsed();
-        let has_row = self.advance(node, execution)?;
+        let has_row = self.fetch_row(node, execution)?;
         let time = execution.backend.elapsed().saturating_sub(start_time);
 
         execution.record(node, |metrics| {

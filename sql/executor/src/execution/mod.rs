@@ -66,13 +66,13 @@ pub struct ExecutionState {
     pub(crate) work_tables: Vec<(ColumnId, RecordStore)>,
     /// The statement's written row count, and its unique checks and triggers that are still pending.
     pub writes: WriteState,
-    subplans: Vec<Option<Box<subplan::SubplanState>>>,
-    ctes: Vec<Option<Box<cte::CteState>>>,
+    subplan_states: Vec<Option<Box<subplan::SubplanState>>>,
+    cte_states: Vec<Option<Box<cte::CteState>>>,
     create_operator: fn(&Node) -> Box<dyn AnyOperator>,
-    outer_rows: outer_row::OuterRowTracker,
+    outer_row_tracker: outer_row::OuterRowTracker,
     locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
-    steps: u32,
-    pub(crate) memo: eval::Memo,
+    interrupt_check_counter: u32,
+    pub(crate) expression_memo: eval::Memo,
     /// The error of a failed subplan. Expressions can only propagate a `pg::Error`, which loses details, so the
     /// original is saved here until the expression has returned.
     subplan_error: Option<SqlError>,
@@ -98,13 +98,13 @@ impl ExecutionState {
             instrumentation: Vec::new(),
             work_tables: Vec::new(),
             writes: WriteState::default(),
-            subplans: plan.subplans.iter().map(|_| None).collect(),
-            ctes: plan.ctes.iter().map(|_| None).collect(),
+            subplan_states: plan.subplans.iter().map(|_| None).collect(),
+            cte_states: plan.ctes.iter().map(|_| None).collect(),
             create_operator: create,
-            outer_rows: Default::default(),
+            outer_row_tracker: Default::default(),
             locator_keys: None,
-            steps: 0,
-            memo: eval::Memo::default(),
+            interrupt_check_counter: 0,
+            expression_memo: eval::Memo::default(),
             subplan_error: None,
         }
     }
@@ -244,8 +244,12 @@ impl Execution<'_> {
     /// Counts one step of work, and periodically checks for cancellation. Loops that read no input must call it.
     #[inline]
     pub fn tick(&mut self) -> SqlResult<()> {
-        self.state.steps = self.state.steps.wrapping_add(1);
-        if self.state.steps.is_multiple_of(INTERRUPT_CHECK_STEPS) { self.backend.check_interrupts() } else { Ok(()) }
+        self.state.interrupt_check_counter = self.state.interrupt_check_counter.wrapping_add(1);
+        if self.state.interrupt_check_counter.is_multiple_of(INTERRUPT_CHECK_STEPS) {
+            self.backend.check_interrupts()
+        } else {
+            Ok(())
+        }
     }
 
     /// Updates a node's EXPLAIN ANALYZE metrics, if they are being collected.
@@ -280,7 +284,7 @@ impl Environment for Execution<'_> {
     }
 
     fn memo(&mut self) -> Option<&mut eval::Memo> {
-        Some(&mut self.state.memo)
+        Some(&mut self.state.expression_memo)
     }
 
     fn subplan(&mut self, id: SubplanId) -> pg::Result<Value> {

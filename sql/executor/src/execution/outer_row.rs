@@ -13,26 +13,26 @@ use super::Execution;
 pub(super) struct OuterRowTracker {
     /// The outer columns that the running volatile plans read, innermost plan last. Each comes with the serial number
     /// of the outer row that supplied its value.
-    registers: Vec<(ColumnId, u64)>,
-    last_number: u64,
+    row_numbers_by_column: Vec<(ColumnId, u64)>,
+    last_row_number: u64,
 }
 
 impl Execution<'_> {
     /// Allocates a serial number for an outer row, so that it can be told apart from another row with equal values.
     #[inline]
     pub fn number_outer_row(&mut self) -> u64 {
-        self.state.outer_rows.last_number += 1;
-        self.state.outer_rows.last_number
+        self.state.outer_row_tracker.last_row_number += 1;
+        self.state.outer_row_tracker.last_row_number
     }
 
     /// Runs `work` for the outer row with the serial number `row`, which supplies the values of `columns`. Volatile
     /// results that `work` caches are then not reused for another outer row.
     #[inline]
     pub fn for_outer_row<T>(&mut self, row: u64, columns: &[ColumnId], work: impl FnOnce(&mut Self) -> T) -> T {
-        let depth = self.state.outer_rows.registers.len();
-        self.state.outer_rows.registers.extend(columns.iter().map(|column| (*column, row)));
+        let depth = self.state.outer_row_tracker.row_numbers_by_column.len();
+        self.state.outer_row_tracker.row_numbers_by_column.extend(columns.iter().map(|column| (*column, row)));
         let result = work(self);
-        self.state.outer_rows.registers.truncate(depth);
+        self.state.outer_row_tracker.row_numbers_by_column.truncate(depth);
         result
     }
 }
@@ -40,25 +40,30 @@ impl Execution<'_> {
 /// The values of the outer query's columns for which a cached result was computed. Used to detect when they change.
 #[derive(Default)]
 pub(crate) struct OuterValueTracker {
-    last: Option<Vec<u8>>,
-    current: Vec<u8>,
+    previous_values: Option<Vec<u8>>,
+    current_values: Vec<u8>,
 }
 
 impl OuterValueTracker {
     /// Records the current values of the outer columns that the result of `root` depends on. Returns `true` if the
     /// result must be recomputed: on the first call, and whenever they have changed.
     pub fn update(&mut self, root: &Node, columns: &[ColumnId], execution: &Execution) -> bool {
-        self.current.clear();
-        execution.serialize(columns, &mut self.current);
+        self.current_values.clear();
+        execution.serialize(columns, &mut self.current_values);
 
         // A volatile result depends on which outer rows supplied the values, too.
         if !root.is_repeatable {
-            let rows = execution.state.outer_rows.registers.iter().filter(|(column, _)| columns.contains(column));
-            self.current.extend(rows.flat_map(|(_, row)| row.to_le_bytes()));
+            let rows = execution
+                .state
+                .outer_row_tracker
+                .row_numbers_by_column
+                .iter()
+                .filter(|(column, _)| columns.contains(column));
+            self.current_values.extend(rows.flat_map(|(_, row)| row.to_le_bytes()));
         }
 
-        let has_changed = self.last.as_ref() != Some(&self.current);
-        std::mem::swap(self.last.get_or_insert_default(), &mut self.current);
+        let has_changed = self.previous_values.as_ref() != Some(&self.current_values);
+        std::mem::swap(self.previous_values.get_or_insert_default(), &mut self.current_values);
         has_changed
     }
 }

@@ -12,14 +12,14 @@ use crate::hash_table::KeySet;
 #[derive(Default)]
 pub(super) struct SubplanState {
     input: Input,
-    outer: OuterValueTracker,
+    outer_value_tracker: OuterValueTracker,
     /// The cached result of an EXISTS, scalar, row or array subquery.
-    value: Option<Value>,
+    cached_result: Option<Value>,
     /// The rows read so far of an ANY, ALL or row-comparison subquery.
-    rows: Option<RecordStore>,
+    cached_rows: Option<RecordStore>,
     /// For [`SubplanKind::Hashed`]: the set of keys without a NULL field, and the set of keys with one.
-    keys: Option<(KeySet, KeySet)>,
-    record: Vec<u8>,
+    hashed_key_sets: Option<(KeySet, KeySet)>,
+    encode_buffer: Vec<u8>,
 }
 
 impl Execution<'_> {
@@ -28,9 +28,9 @@ impl Execution<'_> {
         let plan = self.plan;
         let index = id.0 as usize;
         // The state is taken out while the subquery runs, because that borrows the whole execution.
-        let mut state = self.state.subplans[index].take().unwrap_or_default();
+        let mut state = self.state.subplan_states[index].take().unwrap_or_default();
         let value = state.evaluate(&plan.subplans[index], self)?;
-        self.state.subplans[index] = Some(state);
+        self.state.subplan_states[index] = Some(state);
         Ok(value)
     }
 }
@@ -40,10 +40,10 @@ impl SubplanState {
     fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         // The cache is stale if the outer columns that the subquery reads have changed. A volatile subquery that reads
         // such columns (`reruns`) never uses it.
-        if self.outer.update(&plan.root, &plan.outer_columns, execution) || plan.reruns {
-            self.value = None;
-            self.rows = None;
-            self.keys = None;
+        if self.outer_value_tracker.update(&plan.root, &plan.outer_columns, execution) || plan.reruns {
+            self.cached_result = None;
+            self.cached_rows = None;
+            self.hashed_key_sets = None;
             let demand = match plan.kind {
                 SubplanKind::Exists => Demand::AtMost(1),
                 // A second row is read only to report that there is more than one.
@@ -53,18 +53,18 @@ impl SubplanState {
             self.input.rescan(demand);
         }
 
-        if let Some(value) = &self.value {
+        if let Some(value) = &self.cached_result {
             return Ok(value.clone());
         }
 
         // A serial number tells this outer row from others with equal values, so that volatile results inside the
         // subquery are not reused for them.
         let row = execution.number_outer_row();
-        execution.for_outer_row(row, &plan.row_columns, |execution| self.compute(plan, execution))
+        execution.for_outer_row(row, &plan.row_columns, |execution| self.run_subquery(plan, execution))
     }
 
     /// Runs the subquery as its kind requires, and caches the result if only the subquery's rows determine it.
-    fn compute(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
+    fn run_subquery(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         let columns = &execution.plan.columns;
         let types = || plan.output.iter().map(|column| columns[column.index()].type_oid);
 
@@ -75,11 +75,11 @@ impl SubplanState {
                 let decisive = matches!(plan.kind, SubplanKind::Any(_));
                 return self.evaluate_any_all(plan, test, decisive, execution);
             }
-            SubplanKind::RowCompare(test) => return self.compare_row(plan, test, execution),
-            SubplanKind::Hashed(keys) => return self.probe(plan, keys, execution),
+            SubplanKind::RowCompare(test) => return self.evaluate_row_comparison(plan, test, execution),
+            SubplanKind::Hashed(keys) => return self.evaluate_hashed_in(plan, keys, execution),
             SubplanKind::Exists => Value::Bool(self.input.next(&plan.root, execution)?),
-            SubplanKind::Scalar => self.only_row(plan, execution, |row| row.get(plan.output[0]).clone())?,
-            SubplanKind::Row => self.only_row(plan, execution, |row| {
+            SubplanKind::Scalar => self.value_of_single_row(plan, execution, |row| row.get(plan.output[0]).clone())?,
+            SubplanKind::Row => self.value_of_single_row(plan, execution, |row| {
                 eval::record_of(types().collect(), row.values(&plan.output).cloned().collect())
             })?,
             SubplanKind::Array => {
@@ -87,13 +87,13 @@ impl SubplanState {
             }
         };
 
-        Ok(self.value.insert(value).clone())
+        Ok(self.cached_result.insert(value).clone())
     }
 
     /// Collects the subquery's values for `ARRAY(SELECT …)`. They cannot spill to disk, so this fails with 53200 unless
     /// there is memory for twice their size.
     fn collect_array(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
-        const CHECK_INTERVAL_BYTES: usize = 1 << 20;
+        const MEMORY_CHECK_INTERVAL_BYTES: usize = 1 << 20;
 
         let mut values = Vec::new();
         let mut bytes = 0;
@@ -103,7 +103,7 @@ impl SubplanState {
             bytes += size_of::<Value>() + eval::value_bytes(value);
             // `reserve` only tests the total size against the memory limit, and keeps no account. So it is repeated as
             // the array grows.
-            if bytes >= checked_bytes + CHECK_INTERVAL_BYTES {
+            if bytes >= checked_bytes + MEMORY_CHECK_INTERVAL_BYTES {
                 execution.runtime.host().reserve(2 * bytes)?;
                 checked_bytes = bytes;
             }
@@ -113,7 +113,7 @@ impl SubplanState {
     }
 
     /// Returns `value_of` the subquery's only row, or NULL if it has none. Fails with 21000 for a second row.
-    fn only_row(
+    fn value_of_single_row(
         &mut self,
         plan: &Subplan,
         execution: &mut Execution,
@@ -125,15 +125,20 @@ impl SubplanState {
 
         let value = value_of(execution);
         if self.input.next(&plan.root, execution)? {
-            return Err(more_than_one_row());
+            return Err(more_than_one_row_error());
         }
         Ok(value)
     }
 
     /// Loads the row at `position` into the registers (value slots), running the subquery further if that row is not
     /// stored yet.
-    fn load_row(&mut self, plan: &Subplan, position: &mut RecordCursor, execution: &mut Execution) -> SqlResult<bool> {
-        let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
+    fn load_row_into_registers(
+        &mut self,
+        plan: &Subplan,
+        position: &mut RecordCursor,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        let rows = self.cached_rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
         execution.tick()?;
 
         loop {
@@ -144,9 +149,9 @@ impl SubplanState {
             if !self.input.next(&plan.root, execution)? {
                 return Ok(false);
             }
-            self.record.clear();
-            execution.serialize(&plan.output, &mut self.record);
-            rows.push(&self.record)?;
+            self.encode_buffer.clear();
+            execution.serialize(&plan.output, &mut self.encode_buffer);
+            rows.push(&self.encode_buffer)?;
         }
     }
 
@@ -161,7 +166,7 @@ impl SubplanState {
     ) -> SqlResult<Value> {
         let mut result = Value::Bool(!decisive);
         let mut position = RecordCursor::default();
-        while self.load_row(plan, &mut position, execution)? {
+        while self.load_row_into_registers(plan, &mut position, execution)? {
             match execution.eval(test)? {
                 Value::Bool(outcome) if outcome == decisive => return Ok(Value::Bool(decisive)),
                 Value::Bool(_) => {}
@@ -173,29 +178,34 @@ impl SubplanState {
     }
 
     /// Evaluates `test` on the subquery's only row; NULL if it has none. Fails with 21000 for a second row.
-    fn compare_row(&mut self, plan: &Subplan, test: &Scalar, execution: &mut Execution) -> SqlResult<Value> {
+    fn evaluate_row_comparison(
+        &mut self,
+        plan: &Subplan,
+        test: &Scalar,
+        execution: &mut Execution,
+    ) -> SqlResult<Value> {
         let mut position = RecordCursor::default();
-        if !self.load_row(plan, &mut position, execution)? {
+        if !self.load_row_into_registers(plan, &mut position, execution)? {
             return Ok(Value::Null);
         }
 
         let result = execution.eval(test)?;
-        if self.load_row(plan, &mut position, execution)? {
-            return Err(more_than_one_row());
+        if self.load_row_into_registers(plan, &mut position, execution)? {
+            return Err(more_than_one_row_error());
         }
         Ok(result)
     }
 
     /// Evaluates a hashed IN: TRUE if a row is equal, NULL if a row is equal except for NULL fields, else FALSE.
-    fn probe(&mut self, plan: &Subplan, keys: &[JoinKey], execution: &mut Execution) -> SqlResult<Value> {
-        let key = &mut self.record;
+    fn evaluate_hashed_in(&mut self, plan: &Subplan, keys: &[JoinKey], execution: &mut Execution) -> SqlResult<Value> {
+        let key = &mut self.encode_buffer;
         let spill = &execution.state.spill;
         // `complete` has the subquery's keys without a NULL field, and `partial` those with one.
-        let (complete, partial) = self.keys.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
+        let (complete, partial) = self.hashed_key_sets.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
 
         // Only the first probe finds rows here: it fills the sets.
         while self.input.next(&plan.root, execution)? {
-            let is_complete = encode_fields(keys, |key| &key.inner, key, execution)?;
+            let is_complete = encode_key_fields(keys, |key| &key.inner, key, execution)?;
             if is_complete {
                 complete.insert(key)?;
             } else {
@@ -208,7 +218,7 @@ impl SubplanState {
             return Ok(Value::Bool(false));
         }
 
-        let is_complete = encode_fields(keys, |key| &key.outer, key, execution)?;
+        let is_complete = encode_key_fields(keys, |key| &key.outer, key, execution)?;
         if is_complete && complete.contains(key)? {
             return Ok(Value::Bool(true));
         }
@@ -225,7 +235,7 @@ impl SubplanState {
 }
 
 /// Encodes the key with a length prefix on each field; length 0 means NULL. Returns `true` if no field is NULL.
-fn encode_fields(
+fn encode_key_fields(
     keys: &[JoinKey],
     side: fn(&JoinKey) -> &Scalar,
     bytes: &mut Vec<u8>,
@@ -245,7 +255,7 @@ fn encode_fields(
     Ok(is_complete)
 }
 
-/// Splits a key from [`encode_fields`] into its fields. An empty field is NULL.
+/// Splits a key from [`encode_key_fields`] into its fields. An empty field is NULL.
 fn split_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
@@ -255,6 +265,6 @@ fn split_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn more_than_one_row() -> SqlError {
+fn more_than_one_row_error() -> SqlError {
     SqlError::new(SqlState::CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")
 }

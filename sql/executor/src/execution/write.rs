@@ -37,7 +37,7 @@ pub struct WriteState {
     /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,
     session: Option<Arc<WriteSession>>,
-    pub(crate) unchecked_keys: KeysByTable,
+    pub(crate) unchecked_keys: UncheckedKeysByTable,
     pub(crate) locking_read: LockingRead,
 }
 
@@ -54,25 +54,25 @@ pub(crate) enum LockingRead {
 }
 
 /// The unique keys not yet checked for duplicates, by the table's storage id.
-type KeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
+type UncheckedKeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 
 /// Batches the duplicate key checks of many INSERT statements that functions run, so that they need only one request. A
 /// duplicate is then reported late, so this may be used only if no exception handler can catch the error.
 #[derive(Default)]
 pub struct CarriedKeys {
-    unchecked_keys: KeysByTable,
+    unchecked_keys: UncheckedKeysByTable,
     /// The write session of the first statement that contributed keys, and the size in bytes of the transaction's write
     /// buffer at that time.
-    first_statement: Option<(Arc<WriteSession>, usize)>,
+    first_session_and_bytes: Option<(Arc<WriteSession>, usize)>,
 }
 
 impl CarriedKeys {
     /// The postponed duplicate key checks run once the transaction's write buffer has grown by this many bytes (about a
     /// thousand small rows).
-    const MAX_BYTES: usize = 128 << 10;
+    const MAX_UNCHECKED_BYTES: usize = 128 << 10;
 
     /// Takes over the postponed duplicate key checks of a finished statement. Runs all collected checks once the
-    /// transaction has written another `MAX_BYTES`.
+    /// transaction has written another `MAX_UNCHECKED_BYTES`.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
         let Some(session) = statement.session.take().filter(|_| !statement.unchecked_keys.is_empty()) else {
             return Ok(());
@@ -86,8 +86,8 @@ impl CarriedKeys {
 
         // The first statement's buffer size is the baseline against which the transaction's growth is measured.
         let bytes = session.reader.main().write_bytes();
-        let (_, bytes_at_first_statement) = self.first_statement.get_or_insert((session, bytes));
-        if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_BYTES {
+        let (_, bytes_at_first_statement) = self.first_session_and_bytes.get_or_insert((session, bytes));
+        if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_UNCHECKED_BYTES {
             return Ok(());
         }
         self.verify(backend)
@@ -96,7 +96,7 @@ impl CarriedKeys {
     /// Runs the postponed checks: locks the unique keys of the inserted rows, and fails with 23505 if one is a
     /// duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
-        let Some((session, _)) = self.first_statement.take() else { return Ok(()) };
+        let Some((session, _)) = self.first_session_and_bytes.take() else { return Ok(()) };
         let at_commit = false;
         backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_keys), at_commit))?
     }
@@ -111,7 +111,7 @@ pub(crate) struct WriteSession {
 
 impl WriteSession {
     /// Checks `pending` for duplicates, or with `at_commit` leaves that to the commit where possible.
-    async fn verify_unique_keys(&self, mut pending: KeysByTable, at_commit: bool) -> SqlResult<()> {
+    async fn verify_unique_keys(&self, mut pending: UncheckedKeysByTable, at_commit: bool) -> SqlResult<()> {
         let WriteSession { reader, constraints } = self;
         for (storage_id, (target, keys)) in &mut pending {
             let conflict_check = if reader.is_unpublished(*storage_id) {
@@ -129,14 +129,16 @@ impl WriteSession {
 
         // A write buffer may be flushed to the stores only once its unique keys are verified.
         for storage_id in pending.keys() {
-            recorder::make_room(reader.txn(*storage_id)).await.map_err(|error| spill_error(constraints, error))?;
+            recorder::make_room(reader.txn(*storage_id))
+                .await
+                .map_err(|error| spill_error_to_sql(constraints, error))?;
         }
         Ok(())
     }
 
     /// Sends the buffered writes of the session's transaction to the stores. Their unique keys must be verified.
     pub async fn spill(&self) -> SqlResult<()> {
-        self.reader.main().spill().await.map_err(|error| spill_error(&self.constraints, error))
+        self.reader.main().spill().await.map_err(|error| spill_error_to_sql(&self.constraints, error))
     }
 
     pub fn integrity(&self) -> ConstraintEnforcer<'_> {
@@ -243,7 +245,7 @@ impl Execution<'_> {
 
 /// Converts an error from flushing the transaction's write buffer to the stores. A duplicate key becomes SQLSTATE
 /// 23505.
-fn spill_error(state: &ConstraintState, error: kv::Error) -> SqlError {
+fn spill_error_to_sql(state: &ConstraintState, error: kv::Error) -> SqlError {
     if let kv::Error::AlreadyExists { key } = &error
         && let Some((_, storage_id, ..)) = proto::keyspace::split_prefix(key)
         && let Some(table) = state.catalog.tables().find(|table| table.storage_id == storage_id)

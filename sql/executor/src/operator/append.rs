@@ -11,9 +11,9 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 /// The next row of one input of a merging Append, with its sort key.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct BranchHead {
-    key: Vec<u8>,
-    branch: usize,
-    row: Vec<u8>,
+    sort_key: Vec<u8>,
+    branch_index: usize,
+    serialized_row: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct AppendState {
     /// The indexes of the inputs (branches) to read from next, as a stack.
     pending_branches: Vec<usize>,
     /// When merging: the next row of each branch that is not in `pending_branches`, smallest key first.
-    heads: BinaryHeap<Reverse<BranchHead>>,
+    merge_heap: BinaryHeap<Reverse<BranchHead>>,
 }
 
 impl Operator for AppendState {
@@ -36,7 +36,7 @@ impl Operator for AppendState {
         for branch in &self.pending_branches {
             self.inputs[*branch].rescan(demand);
         }
-        self.heads.clear();
+        self.merge_heap.clear();
         Ok(())
     }
 
@@ -50,20 +50,20 @@ impl Operator for AppendState {
                     return Ok(true);
                 }
 
-                let mut head = BranchHead { branch: index, ..BranchHead::default() };
-                execution.encode_key(&node.merge_keys, &mut head.key)?;
-                execution.serialize(&branch.node.output, &mut head.row);
-                self.heads.push(Reverse(head));
+                let mut head = BranchHead { branch_index: index, ..BranchHead::default() };
+                execution.encode_key(&node.merge_keys, &mut head.sort_key)?;
+                execution.serialize(&branch.node.output, &mut head.serialized_row);
+                self.merge_heap.push(Reverse(head));
             }
             self.pending_branches.pop();
         }
 
         // Output the smallest head. Its branch must supply a new one in the next call.
-        let Some(Reverse(head)) = self.heads.pop() else { return Ok(false) };
-        let branch = &node.branches[head.branch];
-        execution.deserialize(&branch.node.output, &head.row)?;
+        let Some(Reverse(head)) = self.merge_heap.pop() else { return Ok(false) };
+        let branch = &node.branches[head.branch_index];
+        execution.deserialize(&branch.node.output, &head.serialized_row)?;
         execution.copy_from(branch, node.columns.iter().copied());
-        self.pending_branches.push(head.branch);
+        self.pending_branches.push(head.branch_index);
         Ok(true)
     }
 

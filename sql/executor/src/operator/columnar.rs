@@ -12,26 +12,26 @@ use table::read::arrow_values::values_of;
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 
 /// The number of rows converted to `Value`s at a time, small enough to stay in the CPU cache.
-const CHUNK_ROWS: usize = 512;
+const CONVERSION_CHUNK_ROWS: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct ColumnarState {
     /// The query's execution on the columnar engine; `None` while the row-at-a-time fallback plan runs instead.
-    run: Option<Box<dyn ColumnarRun>>,
-    row_plan: Input,
+    columnar_run: Option<Box<dyn ColumnarRun>>,
+    fallback_input: Input,
     /// Whether the engine has declined the query once. Rescans then go straight to the fallback plan.
     uses_fallback_plan: bool,
-    /// The remaining rows of the current Arrow batch, not yet converted into `chunk`.
+    /// The remaining rows of the current Arrow batch, not yet converted into `chunk_columns`.
     remaining_batch: Option<RecordBatch>,
-    /// The next `chunk_rows` rows, converted from Arrow to `Value`s, as one iterator per column.
-    chunk: Vec<std::vec::IntoIter<Value>>,
-    chunk_rows: usize,
+    /// The next `chunk_rows_left` rows, converted from Arrow to `Value`s, as one iterator per column.
+    chunk_columns: Vec<std::vec::IntoIter<Value>>,
+    chunk_rows_left: usize,
 }
 
 /// Starts the query on the columnar engine. Returns `None` if the row-at-a-time fallback plan must run instead.
 ///
 /// An error in evaluating an argument also gives `None`, because the fallback plan may never evaluate that expression.
-pub(crate) fn open(
+pub(crate) fn open_columnar_run(
     scan: &ColumnarScan,
     execution: &mut Execution,
     export: Option<bytes::Bytes>,
@@ -62,52 +62,52 @@ impl Operator for ColumnarState {
     type Node = ColumnarScan;
 
     fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.run = None;
+        self.columnar_run = None;
         self.remaining_batch = None;
-        self.chunk_rows = 0;
+        self.chunk_rows_left = 0;
 
         // The engine may decline the query, when it is opened or when it starts. The row-at-a-time plan then runs
         // instead.
         if !self.uses_fallback_plan
-            && let Some(mut run) = open(&node, execution, None)?
+            && let Some(mut run) = open_columnar_run(&node, execution, None)?
         {
             let has_started = execution.wait(run.start())?;
             execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
             if has_started {
-                self.run = Some(run);
+                self.columnar_run = Some(run);
             }
         }
 
-        self.uses_fallback_plan = self.run.is_none();
-        self.row_plan.rescan(demand);
+        self.uses_fallback_plan = self.columnar_run.is_none();
+        self.fallback_input.rescan(demand);
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
-        let Some(run) = &mut self.run else { return self.row_plan.next(&node.row_plan, execution) };
+        let Some(run) = &mut self.columnar_run else { return self.fallback_input.next(&node.row_plan, execution) };
 
-        while self.chunk_rows == 0 {
+        while self.chunk_rows_left == 0 {
             if self.remaining_batch.is_none() {
                 self.remaining_batch = execution.wait(run.next_batch())?;
             }
             let Some(batch) = self.remaining_batch.take() else {
                 execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
-                self.run = None;
+                self.columnar_run = None;
                 return Ok(false);
             };
 
             // Convert only a slice of the Arrow batch, so that the values stay in the CPU cache.
-            let rows = batch.num_rows().min(CHUNK_ROWS);
+            let rows = batch.num_rows().min(CONVERSION_CHUNK_ROWS);
             let columns = batch.columns().iter().zip(run.column_types());
-            self.chunk = columns
+            self.chunk_columns = columns
                 .map(|(column, column_type)| values_of(&column.slice(0, rows), *column_type).map(Vec::into_iter))
                 .collect::<SqlResult<_>>()?;
-            self.chunk_rows = rows;
+            self.chunk_rows_left = rows;
             self.remaining_batch = (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows));
         }
 
-        self.chunk_rows -= 1;
-        execution.assign(&node.columns, self.chunk.iter_mut().filter_map(Iterator::next));
+        self.chunk_rows_left -= 1;
+        execution.assign(&node.columns, self.chunk_columns.iter_mut().filter_map(Iterator::next));
         Ok(true)
     }
 }

@@ -8,19 +8,19 @@ use crate::execution::{Demand, Execution, NodeRef, Operator};
 
 #[derive(Default)]
 pub(super) struct CteScanState {
-    position: RecordCursor,
+    read_position: RecordCursor,
 }
 
 impl Operator for CteScanState {
     type Node = CteScan;
 
     fn rescan(&mut self, node: NodeRef<CteScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.position = RecordCursor::default();
+        self.read_position = RecordCursor::default();
         execution.open_cte(node.cte, demand);
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<CteScan>, execution: &mut Execution) -> SqlResult<bool> {
-        execution.read_cte(node.cte, &mut self.position, &node.columns)
+        execution.read_cte(node.cte, &mut self.read_position, &node.columns)
     }
 }

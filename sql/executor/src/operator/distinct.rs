@@ -16,12 +16,12 @@ use crate::{
 #[derive(Default)]
 pub(super) struct DistinctState {
     input: Input,
-    key: Vec<u8>,
-    last_key: Option<Vec<u8>>,
-    known_keys: KeyTable,
-    reservation: Option<Reservation>,
-    overflow: Option<Sorter>,
-    incomparable: IncomparableKeys,
+    key_buffer: Vec<u8>,
+    previous_key: Option<Vec<u8>>,
+    returned_keys: KeyTable,
+    memory_reservation: Option<Reservation>,
+    spilled_rows: Option<Sorter>,
+    comparability_check: IncomparableKeys,
 }
 
 impl Operator for DistinctState {
@@ -35,28 +35,28 @@ impl Operator for DistinctState {
 
     fn next(&mut self, node: NodeRef<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
         while self.input.next(&node.input, execution)? {
-            execution.encode_group(&node.keys, &mut self.key)?;
-            self.incomparable.check_current(&node.keys, execution)?;
+            execution.encode_group(&node.keys, &mut self.key_buffer)?;
+            self.comparability_check.check_current(&node.keys, execution)?;
 
             if node.is_sorted {
-                if starts_group(&mut self.last_key, &self.key) {
+                if starts_group(&mut self.previous_key, &self.key_buffer) {
                     return Ok(true);
                 }
-            } else if let Some(overflow) = &mut self.overflow {
+            } else if let Some(overflow) = &mut self.spilled_rows {
                 // The table is full, but still filters out the keys that were already returned.
-                if self.known_keys.find(&self.key).is_none() {
-                    overflow.push(&self.key, |row| execution.serialize(&node.header.output, row))?;
+                if self.returned_keys.find(&self.key_buffer).is_none() {
+                    overflow.push(&self.key_buffer, |row| execution.serialize(&node.header.output, row))?;
                 }
             } else {
-                let (_, is_new) = self.known_keys.insert(&self.key);
+                let (_, is_new) = self.returned_keys.insert(&self.key_buffer);
                 if !is_new {
                     continue;
                 }
 
                 let spill = &execution.state.spill;
-                let reservation = self.reservation.get_or_insert_with(|| spill.reservation());
-                if !reservation.try_resize(self.known_keys.bytes()) {
-                    self.overflow = Some(Sorter::new(spill, None));
+                let reservation = self.memory_reservation.get_or_insert_with(|| spill.reservation());
+                if !reservation.try_resize(self.returned_keys.bytes()) {
+                    self.spilled_rows = Some(Sorter::new(spill, None));
                     execution.record(node.header, |metrics| metrics.has_spilled = true);
                 }
                 return Ok(true);
@@ -64,10 +64,10 @@ impl Operator for DistinctState {
         }
 
         // The input has ended. The spilled rows come back sorted, so their duplicates are adjacent.
-        let Some(overflow) = &mut self.overflow else { return Ok(false) };
+        let Some(overflow) = &mut self.spilled_rows else { return Ok(false) };
         while let Some((key, row)) = overflow.read()? {
             execution.tick()?;
-            if starts_group(&mut self.last_key, key) {
+            if starts_group(&mut self.previous_key, key) {
                 return execution.deserialize(&node.header.output, row).map(|()| true);
             }
         }

@@ -9,20 +9,20 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 pub(super) struct FilterState {
     input: Input,
     /// Whether a one-time condition was not true, so that this run has no rows.
-    is_empty: bool,
+    has_failed_one_time_filter: bool,
 }
 
 impl Operator for FilterState {
     type Node = Filter;
 
     fn rescan(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.is_empty = node.is_one_time && !execution.passes(&node.conditions)?;
-        self.input.rescan(input_demand(&node, demand));
+        self.has_failed_one_time_filter = node.is_one_time && !execution.passes(&node.conditions)?;
+        self.input.rescan(input_rows_needed(&node, demand));
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Filter>, execution: &mut Execution) -> SqlResult<bool> {
-        while !self.is_empty && self.input.next(&node.input, execution)? {
+        while !self.has_failed_one_time_filter && self.input.next(&node.input, execution)? {
             if node.is_one_time || execution.passes(&node.conditions)? {
                 return Ok(true);
             }
@@ -32,11 +32,11 @@ impl Operator for FilterState {
     }
 
     fn prefetch(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) {
-        self.input.prefetch(&node.input, execution, input_demand(&node, demand));
+        self.input.prefetch(&node.input, execution, input_rows_needed(&node, demand));
     }
 }
 
 /// A one-time filter passes all rows or none, so it keeps a hard limit. Any other may need more rows than it returns.
-fn input_demand(node: &Filter, demand: Demand) -> Demand {
+fn input_rows_needed(node: &Filter, demand: Demand) -> Demand {
     if node.is_one_time { demand } else { demand.loose() }
 }

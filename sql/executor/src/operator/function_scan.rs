@@ -41,17 +41,18 @@ impl Operator for FunctionScanState {
 #[derive(Default)]
 pub(super) struct SetReturningCalls {
     /// The remaining rows of each call, and whether the call has ended.
-    calls: Vec<(CallRows, bool)>,
-    row: Vec<Value>,
+    running_calls: Vec<(FunctionResultRows, bool)>,
+    row_buffer: Vec<Value>,
 }
 
 impl SetReturningCalls {
     pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
-        self.calls.clear();
+        self.running_calls.clear();
         for call in calls {
             let stores_rows = false;
             let has_ended = false;
-            self.calls.push((CallRows::start(call, stores_rows, &mut self.row, execution)?, has_ended));
+            self.running_calls
+                .push((FunctionResultRows::start(call, stores_rows, &mut self.row_buffer, execution)?, has_ended));
         }
         Ok(())
     }
@@ -59,18 +60,20 @@ impl SetReturningCalls {
     /// Restarts the calls of ROWS FROM. As in PostgreSQL, a volatile call that reads no outer row runs only once, and
     /// its rows are replayed.
     fn restart<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
-        let mut previous_calls = std::mem::take(&mut self.calls).into_iter();
+        let mut previous_calls = std::mem::take(&mut self.running_calls).into_iter();
         for call in calls {
             let is_column = |part: &Expr| matches!(part.kind, ExprKind::Var(_) | ExprKind::SubColumn(_));
             let reads_outer_row = call.expr().find(0, &mut |part, _| is_column(part).then_some(())).is_some();
             let runs_once = !reads_outer_row && pg::is_volatile(call.expr());
 
             let rows = match previous_calls.next() {
-                Some((CallRows::Stored(store, _), _)) if runs_once => CallRows::Stored(store, RecordCursor::default()),
-                _ => CallRows::start(call, runs_once, &mut self.row, execution)?,
+                Some((FunctionResultRows::Stored(store, _), _)) if runs_once => {
+                    FunctionResultRows::Stored(store, RecordCursor::default())
+                }
+                _ => FunctionResultRows::start(call, runs_once, &mut self.row_buffer, execution)?,
             };
             let has_ended = false;
-            self.calls.push((rows, has_ended));
+            self.running_calls.push((rows, has_ended));
         }
         Ok(())
     }
@@ -82,9 +85,9 @@ impl SetReturningCalls {
         registers: impl Iterator<Item = &'a [ColumnId]>,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
-        for ((rows, has_ended), columns) in self.calls.iter_mut().zip(registers) {
-            if !*has_ended && rows.next(&mut self.row, execution)? {
-                execution.assign(columns, self.row.drain(..));
+        for ((rows, has_ended), columns) in self.running_calls.iter_mut().zip(registers) {
+            if !*has_ended && rows.next(&mut self.row_buffer, execution)? {
+                execution.assign(columns, self.row_buffer.drain(..));
             } else {
                 *has_ended = true;
                 execution.set_null(columns);
@@ -95,24 +98,24 @@ impl SetReturningCalls {
 
     /// Returns whether any call has not ended yet.
     pub fn is_running(&self) -> bool {
-        self.calls.iter().any(|(_, has_ended)| !has_ended)
+        self.running_calls.iter().any(|(_, has_ended)| !has_ended)
     }
 }
 
 /// The remaining rows of one call.
-enum CallRows {
+enum FunctionResultRows {
     Computed(SetRows),
     /// The stored rows of a function that has run to completion.
     Stored(Box<RowStore>, RecordCursor),
 }
 
-impl CallRows {
+impl FunctionResultRows {
     /// Starts a function call. If `stores` is set or the function requires it, runs the call to completion and buffers
     /// its rows. `row` is a scratch buffer.
     fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
         let must_be_stored = stores || rows.must_be_stored;
-        let mut rows = CallRows::Computed(rows);
+        let mut rows = FunctionResultRows::Computed(rows);
         if !must_be_stored {
             return Ok(rows);
         }
@@ -121,15 +124,15 @@ impl CallRows {
         while rows.next(row, execution)? {
             store.push(row.iter())?;
         }
-        Ok(CallRows::Stored(store, RecordCursor::default()))
+        Ok(FunctionResultRows::Stored(store, RecordCursor::default()))
     }
 
     /// Replaces `row` by the next row; `false` at the end.
     #[inline]
     fn next(&mut self, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<bool> {
         match self {
-            CallRows::Computed(rows) => rows.next(execution, row).map_err(|error| execution.error(error)),
-            CallRows::Stored(store, cursor) => store.read(cursor, row),
+            FunctionResultRows::Computed(rows) => rows.next(execution, row).map_err(|error| execution.error(error)),
+            FunctionResultRows::Stored(store, cursor) => store.read(cursor, row),
         }
     }
 }

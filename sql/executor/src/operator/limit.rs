@@ -13,8 +13,8 @@ pub(super) struct LimitState {
     /// The number of rows still to return; `None` without a limit.
     rows_to_return: Option<u64>,
     /// WITH TIES: the key of the last row within the limit.
-    last_key: Option<Vec<u8>>,
-    key: Vec<u8>,
+    with_ties_key: Option<Vec<u8>>,
+    key_buffer: Vec<u8>,
 }
 
 impl Operator for LimitState {
@@ -22,19 +22,19 @@ impl Operator for LimitState {
 
     fn rescan(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         (self.rows_to_skip, self.rows_to_return) = evaluate_offset_limit(&node, execution)?;
-        self.last_key = None;
-        self.input.rescan(input_demand(&node, (self.rows_to_skip, self.rows_to_return), demand));
+        self.with_ties_key = None;
+        self.input.rescan(input_rows_needed(&node, (self.rows_to_skip, self.rows_to_return), demand));
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Limit>, execution: &mut Execution) -> SqlResult<bool> {
         // Past the limit, only WITH TIES returns more rows: those with the last row's key.
         if self.rows_to_return == Some(0) {
-            if self.last_key.is_none() || !self.input.next(&node.input, execution)? {
+            if self.with_ties_key.is_none() || !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
-            execution.encode_group(&node.ties, &mut self.key)?;
-            return Ok(self.last_key.as_ref() == Some(&self.key));
+            execution.encode_group(&node.ties, &mut self.key_buffer)?;
+            return Ok(self.with_ties_key.as_ref() == Some(&self.key_buffer));
         }
 
         // Skip the OFFSET, the first time, and read one more row to return.
@@ -46,7 +46,7 @@ impl Operator for LimitState {
 
         self.rows_to_return = self.rows_to_return.map(|rows| rows - 1);
         if self.rows_to_return == Some(0) && !node.ties.is_empty() {
-            execution.encode_group(&node.ties, self.last_key.insert(Vec::new()))?;
+            execution.encode_group(&node.ties, self.with_ties_key.insert(Vec::new()))?;
         }
         Ok(true)
     }
@@ -57,7 +57,7 @@ impl Operator for LimitState {
         if node.offset.iter().chain(&node.count).all(is_plain)
             && let Ok(bounds) = evaluate_offset_limit(&node, execution)
         {
-            self.input.prefetch(&node.input, execution, input_demand(&node, bounds, demand));
+            self.input.prefetch(&node.input, execution, input_rows_needed(&node, bounds, demand));
         }
     }
 }
@@ -75,7 +75,7 @@ pub(super) fn evaluate_offset_limit(node: &Limit, execution: &mut Execution) -> 
     Ok((offset, count))
 }
 
-pub(super) fn input_demand(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
+pub(super) fn input_rows_needed(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
     match count {
         Some(count) if node.ties.is_empty() => Demand::AtMost(offset + count),
         // WITH TIES reads at least one more row, to see whether it ties.

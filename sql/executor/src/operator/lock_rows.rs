@@ -20,26 +20,26 @@ use table::{
     write::locking::{RowVersion, concurrent_change, known_version, lock_error},
 };
 
-use super::row_buffer::{BATCH_ROWS, RowBuffer, recheck, row_address};
+use super::row_buffer::{BATCH_ROWS, RowBuffer, passes_eval_plan_qual, table_oid_and_key};
 use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
 
 /// The spare rows in the first request of SKIP LOCKED, for each wanted row.
-const SPARE_ROWS_PER_ROW: usize = 16;
+const READ_AHEAD_ROWS_PER_WANTED_ROW: usize = 16;
 /// The maximum number of spare rows in that first request. Later ones have up to [`BATCH_ROWS`].
-const MAX_FIRST_SPARE_ROWS: usize = 64;
+const MAX_FIRST_READ_AHEAD_ROWS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct LockRowsState {
-    rows: RowBuffer,
+    input_buffer: RowBuffer,
     /// The results of a batched lock request, per buffered row and locked table. `None`: that lock is not requested
     /// yet.
     lock_results: VecDeque<Option<LockedRow>>,
     /// The number of further rows that the consumer is certain to request.
     rows_wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
-    batch_size: usize,
+    lock_batch_size: usize,
     /// The number of rows that SKIP LOCKED reads beyond `rows_wanted`. It doubles whenever they run out.
-    spare_rows: usize,
+    read_ahead_rows: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
     /// row's key, so the newest version of the row must then be read.
     has_waited_for_key_share: bool,
@@ -50,7 +50,7 @@ impl Operator for LockRowsState {
 
     fn rescan(&mut self, node: NodeRef<LockRows>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.lock_results.clear();
-        self.batch_size = BATCH_ROWS;
+        self.lock_batch_size = BATCH_ROWS;
         // A lock outlasts the statement, so batches cover only rows that are certain to be read.
         self.rows_wanted = match demand {
             Demand::All if node.is_batched => u64::MAX,
@@ -60,39 +60,39 @@ impl Operator for LockRowsState {
 
         // SKIP LOCKED may read spare rows beyond those wanted, so that rows locked by others cost no further round
         // trips.
-        self.spare_rows = 0;
+        self.read_ahead_rows = 0;
         if node.read_ahead == LockReadAhead::Always
             && let Some(table) = node.tables.first().and_then(|table| table.members.values().next())
         {
             self.begin_read_ahead(execution.state.reader.main(), &table.rows().start);
         }
 
-        let input_demand = demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.spare_rows as u64));
-        self.rows.rescan(input_demand);
+        let input_demand = demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.read_ahead_rows as u64));
+        self.input_buffer.rescan(input_demand);
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
-            // Lock several rows in one request where possible. `lock_current` uses those results, or else locks its row
-            // itself.
-            if self.lock_results.is_empty() && self.spare_rows > 0 {
-                self.lock_first_free(&node, &session, execution)?;
+            // Lock several rows in one request where possible. `lock_current_row` uses those results, or else locks its
+            // row itself.
+            if self.lock_results.is_empty() && self.read_ahead_rows > 0 {
+                self.lock_first_unlocked_rows(&node, &session, execution)?;
             } else if self.lock_results.is_empty() && self.rows_wanted > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
 
-            if !self.rows.next(&node.input, execution)? {
+            if !self.input_buffer.next(&node.input, execution)? {
                 return Ok(false);
             }
-            if self.lock_current(&node, &session, execution)? {
+            if self.lock_current_row(&node, &session, execution)? {
                 self.rows_wanted = self.rows_wanted.saturating_sub(1);
                 return Ok(true);
             }
 
             // The row was skipped. Others probably will be too, so spare rows now pay off.
-            if self.spare_rows == 0
+            if self.read_ahead_rows == 0
                 && node.read_ahead != LockReadAhead::Never
                 && let [table] = &node.tables[..]
                 && let pg::Value::Bytea(key) = execution.get(table.row.key)
@@ -107,25 +107,32 @@ impl LockRowsState {
     /// Turns the spare rows on, if the node is under a LIMIT and another node leads `key`.
     fn begin_read_ahead(&mut self, txn: &Txn, key: &[u8]) {
         if self.rows_wanted < BATCH_ROWS as u64 && txn.client().is_remote(key) && txn.may_read_lock_candidates() {
-            self.spare_rows = MAX_FIRST_SPARE_ROWS.min(SPARE_ROWS_PER_ROW * self.rows_wanted as usize);
+            self.read_ahead_rows =
+                MAX_FIRST_READ_AHEAD_ROWS.min(READ_AHEAD_ROWS_PER_WANTED_ROW * self.rows_wanted as usize);
         }
     }
 
     /// For SKIP LOCKED: buffers the wanted and the spare rows, and locks the first `rows_wanted` that are free.
-    fn lock_first_free(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
+    fn lock_first_unlocked_rows(
+        &mut self,
+        node: &LockRows,
+        session: &WriteSession,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
         let [table] = &node.tables[..] else { return Ok(()) };
         let limit = self.rows_wanted as usize;
-        self.rows.fill(&node.input, execution, BATCH_ROWS.min(limit + self.spare_rows));
-        self.rows.check_interruption()?;
+        self.input_buffer.fill(&node.input, execution, BATCH_ROWS.min(limit + self.read_ahead_rows));
+        self.input_buffer.check_interruption()?;
 
-        let keys =
-            Vec::from_iter((0..self.rows.len()).map_while(|row| self.key_for_batched_lock(node, table, row, session)));
+        let keys = Vec::from_iter(
+            (0..self.input_buffer.len()).map_while(|row| self.key_for_batched_lock(node, table, row, session)),
+        );
         let rows =
             execution.wait(session.reader.main().lock_first_free(&keys, limit, &lock_request(table, session)))?;
 
         // The request went through all buffered rows, so the next one needs more spare rows.
-        if rows.len() == self.rows.len() {
-            self.spare_rows = BATCH_ROWS.min(2 * self.spare_rows);
+        if rows.len() == self.input_buffer.len() {
+            self.read_ahead_rows = BATCH_ROWS.min(2 * self.read_ahead_rows);
         }
         self.lock_results.extend(rows.into_iter().map(Some));
         Ok(())
@@ -139,8 +146,8 @@ impl LockRowsState {
         row: usize,
         session: &WriteSession,
     ) -> Option<Bytes> {
-        let value = |column| self.rows.value(&node.input, row, column);
-        let (oid, key) = row_address(value(table.row.table_oid), value(table.row.key))?;
+        let value = |column| self.input_buffer.value(&node.input, row, column);
+        let (oid, key) = table_oid_and_key(value(table.row.table_oid), value(table.row.key))?;
         let txn = session.reader.txn(table.members.get(&oid)?.storage_id);
         // A deleted row that only the snapshot still sees cannot be locked. Nor can a row in another KV transaction,
         // since a request serves only one.
@@ -149,14 +156,14 @@ impl LockRowsState {
 
     /// Buffers the next rows, locks as many as it can in one request without waiting, and fills `lock_results`.
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
-        let count = self.rows_wanted.min(self.batch_size as u64) as usize;
-        self.rows.fill(&node.input, execution, count);
+        let count = self.rows_wanted.min(self.lock_batch_size as u64) as usize;
+        self.input_buffer.fill(&node.input, execution, count);
 
         // `lock_results` has one entry for each table of each row. Remember which entry each request answers.
         let txn = session.reader.main();
         let mut requests = Vec::new();
         let mut result_indexes = Vec::new();
-        let result_count = self.rows.len().min(count) * node.tables.len();
+        let result_count = self.input_buffer.len().min(count) * node.tables.len();
         for (result_index, table) in (0..result_count).zip(node.tables.iter().cycle()) {
             if let Some(key) = self.key_for_batched_lock(node, table, result_index / node.tables.len(), session) {
                 requests.push((key, lock_mode(table)));
@@ -165,7 +172,7 @@ impl LockRowsState {
         }
 
         self.lock_results.resize(result_count, None);
-        // A single lock gains nothing from a batch, and is left to `lock_current`.
+        // A single lock gains nothing from a batch, and is left to `lock_current_row`.
         if requests.len() < 2 {
             return Ok(());
         }
@@ -183,7 +190,7 @@ impl LockRowsState {
         // The batch ends with the first row that could not be locked.
         let row_count = result_indexes.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
         self.lock_results.truncate(row_count * node.tables.len());
-        self.batch_size = BATCH_ROWS.min(2 * row_count);
+        self.lock_batch_size = BATCH_ROWS.min(2 * row_count);
         for (result_index, row) in result_indexes.into_iter().zip(rows) {
             self.lock_results[result_index] = Some(row);
         }
@@ -192,12 +199,18 @@ impl LockRowsState {
 
     /// Locks the table rows that the current joined row was built from. Returns `false` if the joined row must be
     /// skipped.
-    fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
+    fn lock_current_row(
+        &mut self,
+        node: &LockRows,
+        session: &WriteSession,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
         let mut batch_results = self.lock_results.drain(..node.tables.len().min(self.lock_results.len()));
         let mut has_changed = false;
         for table in &node.tables {
             let batch_result = batch_results.next().flatten();
-            let Some((oid, key)) = row_address(execution.get(table.row.table_oid), execution.get(table.row.key)) else {
+            let Some((oid, key)) = table_oid_and_key(execution.get(table.row.table_oid), execution.get(table.row.key))
+            else {
                 // The table is on the NULL side of an outer join, so there is no row to lock.
                 continue;
             };
@@ -209,7 +222,7 @@ impl LockRowsState {
             if session.reader.is_unpublished(member.storage_id) {
                 // Such a table needs no locks. But other statements may run between the rows of a cursor.
                 if self.rows_wanted == 0
-                    && execution.wait(has_changed_since(session.reader.txn(member.storage_id), &key))?
+                    && execution.wait(has_changed_since_snapshot(session.reader.txn(member.storage_id), &key))?
                 {
                     return Ok(false);
                 }
@@ -234,14 +247,14 @@ impl LockRowsState {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
                 RowVersion::Updated(key, value) => {
-                    self.rows.replace(&node.input, &table.row, member, &key, &value, execution)?;
+                    self.input_buffer.replace(&node.input, &table.row, member, &key, &value, execution)?;
                     has_changed = true;
                 }
             }
         }
 
         // As in PostgreSQL's EvalPlanQual, the newer versions must still pass the query's conditions.
-        Ok(!has_changed || recheck(&node.recheck, &node.input, execution)?)
+        Ok(!has_changed || passes_eval_plan_qual(&node.recheck, &node.input, execution)?)
     }
 }
 
@@ -286,7 +299,7 @@ async fn lock_row(
 
 /// Returns whether the session has changed a row of an unpublished table since the statement of `txn` began. Each
 /// statement writes such a table through a KV transaction of its own, unless an enclosing statement writes it too.
-async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
+async fn has_changed_since_snapshot(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
     // If this KV transaction may have written the row, its own record of changes has the answer.
     if txn.has_spilled() || txn.own(key).is_some() {
         return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));

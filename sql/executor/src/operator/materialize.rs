@@ -9,27 +9,27 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator, OuterValueTr
 #[derive(Default)]
 pub(super) struct MaterializeState {
     input: Input,
-    outer: OuterValueTracker,
-    rows: Option<RecordStore>,
-    position: RecordCursor,
-    record: Vec<u8>,
+    outer_value_tracker: OuterValueTracker,
+    stored_rows: Option<RecordStore>,
+    read_position: RecordCursor,
+    row_buffer: Vec<u8>,
 }
 
 impl Operator for MaterializeState {
     type Node = Materialize;
 
     fn rescan(&mut self, node: NodeRef<Materialize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        if self.outer.update(&node.input, &node.input.outer_columns, execution) {
-            self.rows = None;
+        if self.outer_value_tracker.update(&node.input, &node.input.outer_columns, execution) {
+            self.stored_rows = None;
             self.input.rescan(demand.loose());
         }
-        self.position = RecordCursor::default();
+        self.read_position = RecordCursor::default();
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Materialize>, execution: &mut Execution) -> SqlResult<bool> {
-        let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
-        if let Some(record) = rows.read(&mut self.position)? {
+        let rows = self.stored_rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
+        if let Some(record) = rows.read(&mut self.read_position)? {
             return execution.deserialize(&node.input.output, record).map(|()| true);
         }
 
@@ -37,10 +37,10 @@ impl Operator for MaterializeState {
             return Ok(false);
         }
 
-        self.record.clear();
-        execution.serialize(&node.input.output, &mut self.record);
-        rows.push(&self.record)?;
-        // The row is in the registers already. Reading it back only moves `position` past it.
-        Ok(rows.read(&mut self.position)?.is_some())
+        self.row_buffer.clear();
+        execution.serialize(&node.input.output, &mut self.row_buffer);
+        rows.push(&self.row_buffer)?;
+        // The row is in the registers already. Reading it back only moves `read_position` past it.
+        Ok(rows.read(&mut self.read_position)?.is_some())
     }
 }

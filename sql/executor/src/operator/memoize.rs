@@ -17,12 +17,12 @@ use crate::{
 struct Cache {
     keys: KeyTable,
     /// For each key of `keys`, in insertion order: the indexes of its cached rows.
-    entries: Vec<Range<usize>>,
+    row_ranges_by_key: Vec<Range<usize>>,
     /// The column values of all cached rows, flattened into one vector.
-    values: Vec<Value>,
+    flat_row_values: Vec<Value>,
     row_count: usize,
     value_bytes: usize,
-    reservation: Option<Reservation>,
+    memory_reservation: Option<Reservation>,
 }
 
 #[derive(Default)]
@@ -40,17 +40,17 @@ enum CacheMode {
 pub(super) struct MemoizeState {
     input: Input,
     cache: Cache,
-    mode: CacheMode,
-    demand: Demand,
-    key: Vec<u8>,
+    cache_mode: CacheMode,
+    requested_rows: Demand,
+    cache_key: Vec<u8>,
 }
 
 impl Operator for MemoizeState {
     type Node = Memoize;
 
     fn rescan(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.demand = demand;
-        self.mode = match self.look_up(&node, execution, demand) {
+        self.requested_rows = demand;
+        self.cache_mode = match self.look_up_cached_rows(&node, execution, demand) {
             Some(rows) => CacheMode::Replay(rows),
             None => CacheMode::Record(self.cache.row_count),
         };
@@ -61,42 +61,42 @@ impl Operator for MemoizeState {
     fn next(&mut self, node: NodeRef<Memoize>, execution: &mut Execution) -> SqlResult<bool> {
         let columns = &node.input.output;
         let cache = &mut self.cache;
-        if let CacheMode::Replay(rows) = &mut self.mode {
+        if let CacheMode::Replay(rows) = &mut self.cache_mode {
             let Some(row) = rows.next() else { return Ok(false) };
-            execution.assign(columns, cache.values[row * columns.len()..].iter().cloned());
+            execution.assign(columns, cache.flat_row_values[row * columns.len()..].iter().cloned());
             return Ok(true);
         }
 
         let has_row = self.input.next(&node.input, execution)?;
-        let CacheMode::Record(first_row) = self.mode else { return Ok(has_row) };
+        let CacheMode::Record(first_row) = self.cache_mode else { return Ok(has_row) };
         if has_row {
-            cache.values.extend(execution.values(columns).cloned());
+            cache.flat_row_values.extend(execution.values(columns).cloned());
             cache.value_bytes += execution.values(columns).map(value_bytes).sum::<usize>();
             cache.row_count += 1;
         }
 
         // The entry is added only when it is complete: at the input's end, or at the consumer's limit.
-        if !has_row || self.demand == Demand::AtMost((cache.row_count - first_row) as u64) {
-            cache.keys.insert(&self.key);
-            cache.entries.push(first_row..cache.row_count);
-            self.mode = CacheMode::Bypass;
+        if !has_row || self.requested_rows == Demand::AtMost((cache.row_count - first_row) as u64) {
+            cache.keys.insert(&self.cache_key);
+            cache.row_ranges_by_key.push(first_row..cache.row_count);
+            self.cache_mode = CacheMode::Bypass;
         }
 
         // If the memory pool refuses the grown cache, drop it all and let the rest of this run pass uncached.
         let bytes = cache.keys.bytes()
             + cache.value_bytes
-            + cache.values.capacity() * size_of::<Value>()
-            + cache.entries.capacity() * size_of::<Range<usize>>();
-        let reservation = cache.reservation.get_or_insert_with(|| execution.state.spill.reservation());
+            + cache.flat_row_values.capacity() * size_of::<Value>()
+            + cache.row_ranges_by_key.capacity() * size_of::<Range<usize>>();
+        let reservation = cache.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation());
         if !reservation.try_resize(bytes) {
             self.cache = Cache::default();
-            self.mode = CacheMode::Bypass;
+            self.cache_mode = CacheMode::Bypass;
         }
         Ok(has_row)
     }
 
     fn prefetch(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) {
-        if self.look_up(&node, execution, demand).is_none() {
+        if self.look_up_cached_rows(&node, execution, demand).is_none() {
             self.input.prefetch(&node.input, execution, demand);
         }
     }
@@ -105,12 +105,12 @@ impl Operator for MemoizeState {
 impl MemoizeState {
     /// Looks up the cached rows for the current values of the outer columns. The consumer's row limit is part of the
     /// cache key, because a run under a limit caches only its first rows.
-    fn look_up(&mut self, node: &Memoize, execution: &Execution, demand: Demand) -> Option<Range<usize>> {
-        self.key.clear();
-        execution.serialize(&node.input.outer_columns, &mut self.key);
+    fn look_up_cached_rows(&mut self, node: &Memoize, execution: &Execution, demand: Demand) -> Option<Range<usize>> {
+        self.cache_key.clear();
+        execution.serialize(&node.input.outer_columns, &mut self.cache_key);
         if let Demand::AtMost(rows) = demand {
-            self.key.extend(rows.to_le_bytes());
+            self.cache_key.extend(rows.to_le_bytes());
         }
-        self.cache.keys.find(&self.key).map(|entry| self.cache.entries[entry].clone())
+        self.cache.keys.find(&self.cache_key).map(|entry| self.cache.row_ranges_by_key[entry].clone())
     }
 }

@@ -10,11 +10,11 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 pub(super) struct ProjectState {
     input: Input,
     /// Takes the place of `input` in the node that draws sequence values in batches, which must count its rows.
-    batch: Option<Box<RowBuffer>>,
+    nextval_batch_input: Option<Box<RowBuffer>>,
 }
 
 /// Computes a row whose calls of `nextval` also draw the values for `later_rows` more rows.
-pub(super) fn compute_batch_row<'a>(
+pub(super) fn project_with_batched_nextval<'a>(
     mut columns: impl Iterator<Item = (&'a ColumnId, &'a Scalar)>,
     later_rows: usize,
     execution: &mut Execution,
@@ -35,7 +35,7 @@ impl Operator for ProjectState {
 
     fn rescan(&mut self, node: NodeRef<Project>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         if execution.plan.nextval_batch_node == Some(node.header.id) {
-            self.batch.get_or_insert_default().rescan(demand)
+            self.nextval_batch_input.get_or_insert_default().rescan(demand)
         } else {
             self.input.rescan(demand)
         }
@@ -44,13 +44,13 @@ impl Operator for ProjectState {
 
     fn next(&mut self, node: NodeRef<Project>, execution: &mut Execution) -> SqlResult<bool> {
         // Reading ahead tells how many rows follow, so that `nextval` can fetch all their values in one request.
-        if let Some(batch) = &mut self.batch {
+        if let Some(batch) = &mut self.nextval_batch_input {
             batch.fill(&node.input, execution, BATCH_ROWS);
             if !batch.next(&node.input, execution)? {
                 return Ok(false);
             }
             let columns = node.columns.iter().map(|(column, scalar)| (column, scalar));
-            return compute_batch_row(columns, batch.len(), execution).map(|()| true);
+            return project_with_batched_nextval(columns, batch.len(), execution).map(|()| true);
         }
 
         if !self.input.next(&node.input, execution)? {

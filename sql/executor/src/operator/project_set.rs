@@ -11,21 +11,21 @@ use crate::{
 #[derive(Default)]
 pub(super) struct ProjectSetState {
     input: Input,
-    calls: SetReturningCalls,
+    set_returning_calls: SetReturningCalls,
 }
 
 impl Operator for ProjectSetState {
     type Node = ProjectSet;
 
     fn rescan(&mut self, _: NodeRef<ProjectSet>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.calls = SetReturningCalls::default();
+        self.set_returning_calls = SetReturningCalls::default();
         self.input.rescan(demand.loose());
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
-            if self.calls.is_running() && self.compute_next_row(&node, execution)? {
+            if self.set_returning_calls.is_running() && self.compute_next_row(&node, execution)? {
                 return Ok(true);
             }
 
@@ -33,7 +33,7 @@ impl Operator for ProjectSetState {
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
-            self.calls.start(node.calls.iter().map(|(_, call)| call), execution)?;
+            self.set_returning_calls.start(node.calls.iter().map(|(_, call)| call), execution)?;
         }
     }
 
@@ -45,7 +45,9 @@ impl Operator for ProjectSetState {
 impl ProjectSetState {
     /// Computes the next row for the current input row. `false` if all calls have ended.
     fn compute_next_row(&mut self, node: &ProjectSet, execution: &mut Execution) -> SqlResult<bool> {
-        let has_row = self.calls.next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)?;
+        let has_row = self
+            .set_returning_calls
+            .next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)?;
         for (column, scalar) in &node.columns {
             let value = execution.eval(scalar)?;
             execution.set(*column, value);

@@ -19,9 +19,9 @@ pub(super) struct RecursiveUnionState {
     /// The iteration counter. It is not reset by a rescan, so that each work table gets a distinct number.
     iteration: i64,
     /// The rows produced by the current iteration, which form the next work table; `None` until there is one.
-    new_rows: Option<RecordStore>,
-    distinct_rows: Option<KeySet>,
-    record: Vec<u8>,
+    next_work_table: Option<RecordStore>,
+    returned_row_keys: Option<KeySet>,
+    encode_buffer: Vec<u8>,
 }
 
 impl Operator for RecursiveUnionState {
@@ -29,8 +29,8 @@ impl Operator for RecursiveUnionState {
 
     fn rescan(&mut self, _: NodeRef<RecursiveUnion>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.is_recursing = false;
-        self.new_rows = None;
-        self.distinct_rows = None;
+        self.next_work_table = None;
+        self.returned_row_keys = None;
         self.non_recursive_term.rescan(demand.loose());
         Ok(())
     }
@@ -45,7 +45,7 @@ impl Operator for RecursiveUnionState {
             if !input.next(&branch.node, execution)? {
                 // The iteration has ended. Its rows become the next work table; without any, the recursion ends.
                 execution.state.work_tables.retain(|(name, _)| *name != node.work_table);
-                let Some(rows) = self.new_rows.take() else { return Ok(false) };
+                let Some(rows) = self.next_work_table.take() else { return Ok(false) };
                 execution.state.work_tables.push((node.work_table, rows));
 
                 self.is_recursing = true;
@@ -59,17 +59,17 @@ impl Operator for RecursiveUnionState {
             execution.copy_from(branch, node.columns.iter().copied());
             let spill = &execution.state.spill;
             if let Some(keys) = &node.distinct {
-                execution.encode_group(keys, &mut self.record)?;
-                let distinct_rows = self.distinct_rows.get_or_insert_with(|| KeySet::new(spill));
-                let is_new = distinct_rows.insert(&self.record)?;
+                execution.encode_group(keys, &mut self.encode_buffer)?;
+                let distinct_rows = self.returned_row_keys.get_or_insert_with(|| KeySet::new(spill));
+                let is_new = distinct_rows.insert(&self.encode_buffer)?;
                 if !is_new {
                     continue;
                 }
             }
 
-            self.record.clear();
-            execution.serialize(&node.columns, &mut self.record);
-            self.new_rows.get_or_insert_with(|| RecordStore::new(spill)).push(&self.record)?;
+            self.encode_buffer.clear();
+            execution.serialize(&node.columns, &mut self.encode_buffer);
+            self.next_work_table.get_or_insert_with(|| RecordStore::new(spill)).push(&self.encode_buffer)?;
             return Ok(true);
         }
     }

@@ -88,8 +88,8 @@ impl ReversibleNode {
             NodeKind::Append(append) if append.merge_keys.is_empty() => Self::Append(Box::new(ReversibleAppend {
                 inputs: append.branches.iter().map(|branch| reversible(&branch.node)).collect(),
                 node: append.clone(),
-                branches: None,
-                current: 0,
+                unpruned_branches: None,
+                current_branch: 0,
             })),
             _ => stored(node.clone()),
         }
@@ -144,7 +144,7 @@ impl ReversibleNode {
     /// Returns whether the first rows are still stored.
     pub fn can_rewind(&self) -> bool {
         match self {
-            Self::Stored(rows) => rows.discarded_rows == 0,
+            Self::Stored(rows) => rows.discarded_row_count == 0,
             Self::Values { .. } => true,
             Self::Filter { input, .. } | Self::OneTimeFilter { input, .. } | Self::Project { input, .. } => {
                 input.can_rewind()
@@ -157,7 +157,7 @@ impl ReversibleNode {
     /// Moves before the first row without computing anything.
     pub fn rewind(&mut self) {
         match self {
-            Self::Stored(rows) => rows.position = 0,
+            Self::Stored(rows) => rows.current_row_number = 0,
             Self::Values { position, .. } => *position = 0,
             Self::Filter { input, .. } | Self::Project { input, .. } => input.rewind(),
             Self::OneTimeFilter { input, passes, .. } => {
@@ -165,13 +165,13 @@ impl ReversibleNode {
                 input.rewind();
             }
             Self::Limit(limit) => {
-                limit.bounds = None;
-                limit.position = 0;
+                limit.offset_and_count = None;
+                limit.current_row_number = 0;
                 limit.stop_position = None;
                 limit.input.rewind();
             }
             Self::Append(append) => {
-                append.current = 0;
+                append.current_branch = 0;
                 for input in &mut append.inputs {
                     input.rewind();
                 }
@@ -216,14 +216,14 @@ pub(crate) struct MaterializedNode {
     node: Node,
     /// The node's operator; `None` until it starts.
     input: Option<Input>,
-    discarded_rows: usize,
+    discarded_row_count: usize,
     older_rows: RecordStore,
     newer_rows: RecordStore,
-    newer_bytes: usize,
+    newer_rows_bytes: usize,
     kept_bytes: Option<usize>,
     /// The number of the current row, from 1.
-    position: usize,
-    record: Vec<u8>,
+    current_row_number: usize,
+    row_buffer: Vec<u8>,
 }
 
 impl MaterializedNode {
@@ -231,27 +231,27 @@ impl MaterializedNode {
         MaterializedNode {
             node,
             input: None,
-            discarded_rows: 0,
+            discarded_row_count: 0,
             older_rows: RecordStore::new(space),
             newer_rows: RecordStore::new(space),
-            newer_bytes: 0,
+            newer_rows_bytes: 0,
             kept_bytes,
-            position: 0,
-            record: Vec::new(),
+            current_row_number: 0,
+            row_buffer: Vec::new(),
         }
     }
 
     /// Moves one row in `direction` and loads it, from the stored rows or else the node. `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
-        let count = self.discarded_rows + self.older_rows.len() + self.newer_rows.len();
-        self.position = position_after_step(self.position, direction, count);
-        if self.position > count {
+        let count = self.discarded_row_count + self.older_rows.len() + self.newer_rows.len();
+        self.current_row_number = position_after_step(self.current_row_number, direction, count);
+        if self.current_row_number > count {
             return self.read_new_row(demand, execution);
         }
 
-        let Some(index) = self.position.checked_sub(self.discarded_rows + 1) else {
+        let Some(index) = self.current_row_number.checked_sub(self.discarded_row_count + 1) else {
             // The position is before the stored rows: before the first row of all, or on a discarded one.
-            return if self.discarded_rows == 0 { Ok(false) } else { Err(forward_only()) };
+            return if self.discarded_row_count == 0 { Ok(false) } else { Err(forward_only()) };
         };
 
         let record = match index.checked_sub(self.older_rows.len()) {
@@ -274,17 +274,17 @@ impl MaterializedNode {
         }
 
         // Rows are discarded a whole store at a time, so at least `kept_bytes` of them always remain.
-        if self.kept_bytes.is_some_and(|kept_bytes| self.newer_bytes > kept_bytes) {
-            self.discarded_rows += self.older_rows.len();
-            self.newer_bytes = 0;
+        if self.kept_bytes.is_some_and(|kept_bytes| self.newer_rows_bytes > kept_bytes) {
+            self.discarded_row_count += self.older_rows.len();
+            self.newer_rows_bytes = 0;
             self.older_rows.clear();
             mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }
 
-        self.record.clear();
-        execution.serialize(&self.node.output, &mut self.record);
-        self.newer_bytes += size_of::<usize>() + self.record.len();
-        self.newer_rows.push(&self.record).map(|()| true)
+        self.row_buffer.clear();
+        execution.serialize(&self.node.output, &mut self.row_buffer);
+        self.newer_rows_bytes += size_of::<usize>() + self.row_buffer.len();
+        self.newer_rows.push(&self.row_buffer).map(|()| true)
     }
 }
 
@@ -294,7 +294,7 @@ struct LimitStopPosition {
     direction: Direction,
     /// The row that the input is still on, which a step back returns without computing it again. `None` if the input
     /// has left that row.
-    row: Option<Vec<u8>>,
+    serialized_input_row: Option<Vec<u8>>,
 }
 
 /// The state of OFFSET and LIMIT.
@@ -303,12 +303,12 @@ pub(crate) struct ReversibleLimit {
     input: ReversibleNode,
     has_volatile_bounds: bool,
     /// The values of OFFSET and LIMIT; `None` until the node starts.
-    bounds: Option<(u64, Option<u64>)>,
+    offset_and_count: Option<(u64, Option<u64>)>,
     /// The number of the row that was returned last, from 1.
-    position: u64,
+    current_row_number: u64,
     stop_position: Option<LimitStopPosition>,
     /// WITH TIES: the key of the last row within the limit.
-    last_key: Vec<u8>,
+    with_ties_key: Vec<u8>,
 }
 
 impl ReversibleLimit {
@@ -318,26 +318,26 @@ impl ReversibleLimit {
             node: node.clone(),
             input,
             has_volatile_bounds,
-            bounds: None,
-            position: 0,
+            offset_and_count: None,
+            current_row_number: 0,
             stop_position: None,
-            last_key: Vec::new(),
+            with_ties_key: Vec::new(),
         }
     }
 
     /// Moves one row in `direction` within OFFSET and LIMIT. Returns `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
-        let bounds = match self.bounds {
+        let bounds = match self.offset_and_count {
             Some(bounds) => bounds,
-            None => *self.bounds.insert(limit::evaluate_offset_limit(&self.node, execution)?),
+            None => *self.offset_and_count.insert(limit::evaluate_offset_limit(&self.node, execution)?),
         };
-        let demand = limit::input_demand(&self.node, bounds, demand);
+        let demand = limit::input_rows_needed(&self.node, bounds, demand);
         // A volatile limit may be higher after a rewind, so the input must not treat it as a hard limit.
         let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
 
         // There is no row before the first, under LIMIT 0, or beyond the stop position.
         let (_, count) = bounds;
-        if self.position == 0 && (direction == Direction::Backward || count == Some(0)) {
+        if self.current_row_number == 0 && (direction == Direction::Backward || count == Some(0)) {
             return Ok(false);
         }
         if self.stop_position.as_ref().is_some_and(|edge| edge.direction == direction) {
@@ -346,14 +346,16 @@ impl ReversibleLimit {
 
         match (self.stop_position.take(), direction) {
             // A step back from the stop position returns the row that was returned last.
-            (Some(LimitStopPosition { row: Some(row), .. }), _) => {
+            (Some(LimitStopPosition { serialized_input_row: Some(row), .. }), _) => {
                 execution.deserialize(&self.node.input.output, &row).map(|()| true)
             }
             (Some(_), _) => self.input.step(direction, demand, execution),
             (None, Direction::Forward) => self.step_forward(bounds, demand, execution),
-            (None, Direction::Backward) if self.position == 1 => Ok(self.stop_on_row(direction, execution)),
+            (None, Direction::Backward) if self.current_row_number == 1 => {
+                Ok(self.stop_beyond_current_row(direction, execution))
+            }
             (None, Direction::Backward) => {
-                self.position -= 1;
+                self.current_row_number -= 1;
                 self.input.step(direction, demand, execution)
             }
         }
@@ -367,11 +369,11 @@ impl ReversibleLimit {
         execution: &mut Execution,
     ) -> SqlResult<bool> {
         let has_ties = !self.node.ties.is_empty();
-        if !has_ties && count == Some(self.position) {
-            return Ok(self.stop_on_row(Direction::Forward, execution));
+        if !has_ties && count == Some(self.current_row_number) {
+            return Ok(self.stop_beyond_current_row(Direction::Forward, execution));
         }
 
-        let rows_to_skip = if self.position == 0 { offset } else { 0 };
+        let rows_to_skip = if self.current_row_number == 0 { offset } else { 0 };
         let mut has_row = true;
         for _ in 0..=rows_to_skip {
             has_row = self.input.step(Direction::Forward, demand, execution)?;
@@ -385,30 +387,30 @@ impl ReversibleLimit {
             && has_ties
             && let Some(count) = count
         {
-            match (self.position + 1).cmp(&count) {
+            match (self.current_row_number + 1).cmp(&count) {
                 Ordering::Less => {}
-                Ordering::Equal => execution.encode_group(&self.node.ties, &mut self.last_key)?,
+                Ordering::Equal => execution.encode_group(&self.node.ties, &mut self.with_ties_key)?,
                 Ordering::Greater => {
                     let mut key = Vec::new();
                     execution.encode_group(&self.node.ties, &mut key)?;
-                    has_row = key == self.last_key;
+                    has_row = key == self.with_ties_key;
                 }
             }
         }
 
         if has_row {
-            self.position += 1
+            self.current_row_number += 1
         } else {
-            self.stop_position = Some(LimitStopPosition { direction: Direction::Forward, row: None })
+            self.stop_position = Some(LimitStopPosition { direction: Direction::Forward, serialized_input_row: None })
         }
         Ok(has_row)
     }
 
     /// Moves beyond the current row in `direction`, while the input stays on it. Returns `false`.
-    fn stop_on_row(&mut self, direction: Direction, execution: &Execution) -> bool {
+    fn stop_beyond_current_row(&mut self, direction: Direction, execution: &Execution) -> bool {
         let mut row = Vec::new();
         execution.serialize(&self.node.input.output, &mut row);
-        self.stop_position = Some(LimitStopPosition { direction, row: Some(row) });
+        self.stop_position = Some(LimitStopPosition { direction, serialized_input_row: Some(row) });
         false
     }
 }
@@ -418,27 +420,27 @@ pub(crate) struct ReversibleAppend {
     node: Append,
     inputs: Vec<ReversibleNode>,
     /// The indexes of the inputs that partition pruning has left; `None` until the node starts.
-    branches: Option<Vec<usize>>,
-    /// The index into `branches` of the input that is being read.
-    current: usize,
+    unpruned_branches: Option<Vec<usize>>,
+    /// The index into `unpruned_branches` of the input that is being read.
+    current_branch: usize,
 }
 
 impl ReversibleAppend {
     /// Moves one row in `direction`, on to the adjacent branch when one ends. Returns `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
-        if self.branches.is_none() {
-            self.branches = Some(append::prune_branches(&self.node, execution)?);
+        if self.unpruned_branches.is_none() {
+            self.unpruned_branches = Some(append::prune_branches(&self.node, execution)?);
         }
 
-        let branches = self.branches.as_deref().unwrap_or_default();
-        while let Some(&index) = branches.get(self.current) {
+        let branches = self.unpruned_branches.as_deref().unwrap_or_default();
+        while let Some(&index) = branches.get(self.current_branch) {
             if self.inputs[index].step(direction, demand, execution)? {
                 execution.copy_from(&self.node.branches[index], self.node.columns.iter().copied());
                 return Ok(true);
             }
             match direction {
-                Direction::Forward if self.current + 1 < branches.len() => self.current += 1,
-                Direction::Backward if self.current > 0 => self.current -= 1,
+                Direction::Forward if self.current_branch + 1 < branches.len() => self.current_branch += 1,
+                Direction::Backward if self.current_branch > 0 => self.current_branch -= 1,
                 _ => break,
             }
         }

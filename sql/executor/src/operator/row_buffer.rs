@@ -27,10 +27,10 @@ pub(super) const BATCH_BYTES: usize = 2 << 20;
 pub(super) struct RowBuffer {
     input: Input,
     /// The values of the input's [`Node::output`] columns in the rows that were read ahead, row after row.
-    values: VecDeque<Value>,
+    flat_row_values: VecDeque<Value>,
     row_count: usize,
     /// The error that stopped the read-ahead. It is returned after the buffered rows have been processed.
-    error: Option<SqlError>,
+    deferred_error: Option<SqlError>,
     /// The row that the input returned last. It is saved here while a buffered or rechecked row occupies the input's
     /// registers (value slots).
     last_input_row: Option<Vec<Value>>,
@@ -39,9 +39,9 @@ pub(super) struct RowBuffer {
 impl RowBuffer {
     pub fn rescan(&mut self, demand: Demand) {
         self.input.rescan(demand);
-        self.values.clear();
+        self.flat_row_values.clear();
         self.row_count = 0;
-        self.error = None;
+        self.deferred_error = None;
         self.last_input_row = None;
     }
 
@@ -52,7 +52,7 @@ impl RowBuffer {
 
     /// Reads up to `count` rows ahead. Does nothing while buffered rows remain.
     pub fn fill(&mut self, input: &Node, execution: &mut Execution, count: usize) {
-        if self.row_count > 0 || self.error.is_some() {
+        if self.row_count > 0 || self.deferred_error.is_some() {
             return;
         }
 
@@ -67,19 +67,19 @@ impl RowBuffer {
     /// Appends the input's next row, which also stays in the registers. Returns its size in bytes, or `None` at the
     /// end and after an error.
     pub fn read_ahead(&mut self, input: &Node, execution: &mut Execution) -> Option<usize> {
-        if self.error.is_some() {
+        if self.deferred_error.is_some() {
             return None;
         }
-        match self.read(input, execution) {
+        match self.read_input_row(input, execution) {
             Ok(true) => {}
             Ok(false) => return None,
             Err(error) => {
-                self.error = Some(error);
+                self.deferred_error = Some(error);
                 return None;
             }
         }
 
-        self.values.extend(execution.values(&input.output).cloned());
+        self.flat_row_values.extend(execution.values(&input.output).cloned());
         self.row_count += 1;
         Some(execution.values(&input.output).map(eval::value_bytes).sum())
     }
@@ -92,14 +92,14 @@ impl RowBuffer {
     /// Replaces the last buffered row by an error, which ends the input.
     pub fn fail_last(&mut self, input: &Node, error: SqlError) {
         self.row_count -= 1;
-        self.values.truncate(self.row_count * input.output.len());
-        self.error = Some(error);
+        self.flat_row_values.truncate(self.row_count * input.output.len());
+        self.deferred_error = Some(error);
     }
 
     /// Fails if the read-ahead was stopped by an error that does not belong to a row, such as a cancel request. Call
     /// it if the buffer may never be read to its end.
     pub fn check_interruption(&mut self) -> SqlResult<()> {
-        self.error.take_if(|error| !pg::host::is_about_row(error.sqlstate.0)).map_or(Ok(()), Err)
+        self.deferred_error.take_if(|error| !pg::host::is_about_row(error.sqlstate.0)).map_or(Ok(()), Err)
     }
 
     /// Returns the value of `column` in the buffered row at index `row`.
@@ -107,30 +107,30 @@ impl RowBuffer {
         let Some(position) = input.output.iter().position(|candidate| *candidate == column) else {
             return &Value::Null;
         };
-        &self.values[row * input.output.len() + position]
+        &self.flat_row_values[row * input.output.len() + position]
     }
 
     /// Loads a buffered row into the registers (value slots) without removing it from the buffer.
     pub fn peek(&self, input: &Node, row: usize, execution: &mut Execution) {
-        execution.assign(&input.output, self.values.range(row * input.output.len()..).cloned());
+        execution.assign(&input.output, self.flat_row_values.range(row * input.output.len()..).cloned());
     }
 
     /// Loads the next row into the registers (value slots). Returns `false` at the end.
     pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         if self.row_count == 0 {
-            return match self.error.take() {
+            return match self.deferred_error.take() {
                 Some(error) => Err(error),
-                None => self.read(input, execution),
+                None => self.read_input_row(input, execution),
             };
         }
 
         self.row_count -= 1;
-        execution.assign(&input.output, std::iter::from_fn(|| self.values.pop_front()));
+        execution.assign(&input.output, std::iter::from_fn(|| self.flat_row_values.pop_front()));
         execution.tick().map(|()| true)
     }
 
     /// Reads a row from the input. Its registers are restored first, because an input relies on their contents.
-    fn read(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
+    fn read_input_row(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         if let Some(last) = self.last_input_row.take() {
             execution.assign(&input.output, last);
         }
@@ -185,7 +185,7 @@ impl RowBuffer {
 
 /// Returns whether a joined row still satisfies the query after [`RowBuffer::replace`] has substituted a newer row
 /// version (PostgreSQL's EvalPlanQual).
-pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execution) -> SqlResult<bool> {
+pub(super) fn passes_eval_plan_qual(steps: &[RecheckStep], input: &Node, execution: &mut Execution) -> SqlResult<bool> {
     for step in steps {
         match (step, execution.eval(step.scalar())?) {
             (RecheckStep::Assign(column, _), value) => execution.set(*column, value),
@@ -204,12 +204,12 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
 
 /// Decodes the values of a [`RowIdentity`]'s registers (value slots) into the row's table OID and storage key. Returns
 /// `None` if they are NULL because an outer join found no row.
-pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
-    borrowed_row_address(table_oid, key).map(|(oid, key)| (oid, Bytes::copy_from_slice(key)))
+pub(super) fn table_oid_and_key(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
+    borrowed_table_oid_and_key(table_oid, key).map(|(oid, key)| (oid, Bytes::copy_from_slice(key)))
 }
 
-/// Like [`row_address`], without a copy of the key.
-pub(super) fn borrowed_row_address<'v>(table_oid: &Value, key: &'v Value) -> Option<(u32, &'v [u8])> {
+/// Like [`table_oid_and_key`], without a copy of the key.
+pub(super) fn borrowed_table_oid_and_key<'v>(table_oid: &Value, key: &'v Value) -> Option<(u32, &'v [u8])> {
     let Value::Bytea(key) = key else { return None };
     Some((table_oid.as_oid()?, key))
 }

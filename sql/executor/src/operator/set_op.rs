@@ -22,17 +22,17 @@ pub(super) struct SetOpState {
     left: Input,
     right: Input,
     sorter: Option<Sorter>,
-    last_key: Option<Vec<u8>>,
-    /// The numbers of left and right rows seen with `last_key`.
-    left_rows: u64,
-    right_rows: u64,
+    current_group_key: Option<Vec<u8>>,
+    /// The numbers of left and right rows seen with `current_group_key`.
+    left_row_count: u64,
+    right_row_count: u64,
 }
 
 impl Operator for SetOpState {
     type Node = SetOp;
 
     fn rescan(&mut self, node: NodeRef<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
-        self.last_key = None;
+        self.current_group_key = None;
         let sorter = self.sorter.insert(Sorter::new(&execution.state.spill, None));
         let mut key = Vec::new();
         let mut incomparable = IncomparableKeys::default();
@@ -60,21 +60,21 @@ impl Operator for SetOpState {
         let Some(sorter) = &mut self.sorter else { return Ok(false) };
         while let Some(([key @ .., side], row)) = sorter.read()? {
             execution.tick()?;
-            if starts_group(&mut self.last_key, key) {
-                self.left_rows = 0;
-                self.right_rows = 0;
+            if starts_group(&mut self.current_group_key, key) {
+                self.left_row_count = 0;
+                self.right_row_count = 0;
             }
 
             if *side == RIGHT_INPUT_TAG {
-                self.right_rows += 1;
+                self.right_row_count += 1;
                 continue;
             }
 
-            self.left_rows += 1;
+            self.left_row_count += 1;
             // INTERSECT returns the left rows that have a right partner, and EXCEPT the others. Without ALL, only the
             // first left row of each key counts.
-            let is_paired = self.left_rows <= self.right_rows;
-            if is_paired == node.intersects && (node.all || self.left_rows == 1) {
+            let is_paired = self.left_row_count <= self.right_row_count;
+            if is_paired == node.intersects && (node.all || self.left_row_count == 1) {
                 return execution.deserialize(&node.columns, row).map(|()| true);
             }
         }

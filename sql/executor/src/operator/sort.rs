@@ -21,32 +21,32 @@ pub(super) struct SortState {
     input: Input,
     sorter: Option<Sorter>,
     /// The maximum number of further rows that the consumer may request.
-    bound: Option<u64>,
+    top_n_limit: Option<u64>,
     /// The first row of the next batch of an incremental sort, serialized.
-    lookahead: Option<Vec<u8>>,
+    next_batch_first_row: Option<Vec<u8>>,
 }
 
 impl Operator for SortState {
     type Node = Sort;
 
     fn rescan(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.bound = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
+        self.top_n_limit = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
         self.sorter = None;
-        self.lookahead = None;
-        self.input.rescan(input_demand(&node, demand));
+        self.next_batch_first_row = None;
+        self.input.rescan(input_rows_needed(&node, demand));
         self.sort_batch(node, execution)
     }
 
     fn next(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<bool> {
         while let Some(sorter) = &mut self.sorter {
             if let Some((_, row)) = sorter.read()? {
-                self.bound = self.bound.map(|rows| rows.saturating_sub(1));
+                self.top_n_limit = self.top_n_limit.map(|rows| rows.saturating_sub(1));
                 return execution.deserialize(&node.header.output, row).map(|()| true);
             }
 
             // This batch is used up. An incremental sort has another if it has read that batch's first row.
             self.sorter = None;
-            if self.lookahead.is_some() {
+            if self.next_batch_first_row.is_some() {
                 self.sort_batch(node, execution)?;
             }
         }
@@ -54,18 +54,18 @@ impl Operator for SortState {
     }
 
     fn prefetch(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) {
-        self.input.prefetch(&node.input, execution, input_demand(&node, demand));
+        self.input.prefetch(&node.input, execution, input_rows_needed(&node, demand));
     }
 }
 
 impl SortState {
     /// Sorts the whole input, or the next batch of an incremental sort.
     fn sort_batch(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
-        let mut sorter = Sorter::new(&execution.state.spill, self.bound.and_then(|rows| rows.try_into().ok()));
+        let mut sorter = Sorter::new(&execution.state.spill, self.top_n_limit.and_then(|rows| rows.try_into().ok()));
         if node.keys.iter().all(|key| key.order.is_encodable()) {
-            self.fill(&mut sorter, node, execution)?
+            self.fill_sorter(&mut sorter, node, execution)?
         } else {
-            self.fill_by_comparisons(&mut sorter, node, execution)?
+            self.sort_by_operator_calls(&mut sorter, node, execution)?
         }
 
         sorter.order_ties_as_postgres();
@@ -76,15 +76,15 @@ impl SortState {
 
     /// Reads input rows into `sorter`. An incremental sort stops at the first change of the presorted keys after the
     /// batch has reached its minimum size.
-    fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
-        let min_batch_rows = self.bound.unwrap_or(u64::MAX).clamp(1, MIN_INCREMENTAL_BATCH_ROWS);
+    fn fill_sorter(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
+        let min_batch_rows = self.top_n_limit.unwrap_or(u64::MAX).clamp(1, MIN_INCREMENTAL_BATCH_ROWS);
         let mut key = Vec::new();
         // The presorted keys of the batch's last group. It is empty, and so matches any key, until that is known.
         let mut last_group_prefix = Vec::new();
         let mut incomparable = IncomparableKeys::default();
 
         for count in 1.. {
-            match self.lookahead.take() {
+            match self.next_batch_first_row.take() {
                 Some(row) => execution.deserialize(&node.input.output, &row)?,
                 None if self.input.next(&node.input, execution)? => {}
                 None => break,
@@ -93,7 +93,7 @@ impl SortState {
             execution.encode_key(&node.keys, &mut key)?;
             // The row begins a new group of the presorted keys, so it is saved for the next batch.
             if !key.starts_with(&last_group_prefix) {
-                execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
+                execution.serialize(&node.input.output, self.next_batch_first_row.insert(Vec::new()));
                 break;
             }
 
@@ -108,7 +108,7 @@ impl SortState {
 
     /// Sorts in memory by calling the comparison operator for pairs of rows. This is for `ORDER BY … USING op`, when
     /// the order of `op` cannot be encoded as sortable bytes.
-    fn fill_by_comparisons(
+    fn sort_by_operator_calls(
         &mut self,
         sorter: &mut Sorter,
         node: NodeRef<Sort>,
@@ -130,7 +130,7 @@ impl SortState {
 }
 
 /// A full sort reads all rows. An incremental sort reads at least one beyond those wanted, to see its group end.
-fn input_demand(node: &Sort, demand: Demand) -> Demand {
+fn input_rows_needed(node: &Sort, demand: Demand) -> Demand {
     match demand.rows() {
         Some(rows) if node.presorted > 0 => Demand::About(rows.saturating_add(1)),
         _ => Demand::All,

@@ -52,8 +52,8 @@ impl Operator for SystemScanState {
                     // The previous row's buffer is reused, which saves an allocation.
                     (Some(Value::Text(text)), Value::Text(old)) => old.clone_from(text),
                     (Some(value), out) => *out = value.clone(),
-                    (None, out) if name == "tableoid" => *out = Value::Oid(oid_of(&node.relation)),
-                    (None, out) if name == "ctid" => *out = tuple_id(row_index),
+                    (None, out) if name == "tableoid" => *out = Value::Oid(system_relation_oid(&node.relation)),
+                    (None, out) if name == "ctid" => *out = synthetic_ctid(row_index),
                     (None, out) => *out = Value::Null,
                 }
             }
@@ -69,11 +69,11 @@ impl Operator for SystemScanState {
 }
 
 /// Returns the `ctid` of the row at position `row_index`, as if each block had 256 rows.
-fn tuple_id(row_index: usize) -> Value {
+fn synthetic_ctid(row_index: usize) -> Value {
     Value::Int8((((row_index / 256) << 16) | (row_index % 256 + 1)) as i64)
 }
 
-fn oid_of(relation: &SystemRelation) -> u32 {
+fn system_relation_oid(relation: &SystemRelation) -> u32 {
     match relation {
         SystemRelation::Table { oid, schema, name } => {
             pg::relations::named(schema, name).map_or(*oid, |relation| relation.oid)

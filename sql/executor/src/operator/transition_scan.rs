@@ -15,8 +15,8 @@ use crate::{
 #[derive(Default)]
 pub(super) struct TransitionScanState {
     table: Option<Arc<TransitionTable>>,
-    position: RecordCursor,
-    row: Vec<Value>,
+    read_position: RecordCursor,
+    row_buffer: Vec<Value>,
 }
 
 impl Operator for TransitionScanState {
@@ -29,14 +29,14 @@ impl Operator for TransitionScanState {
         };
 
         self.table = Some(table);
-        self.position = RecordCursor::default();
+        self.read_position = RecordCursor::default();
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
-        let has_row = table.lock().read(&mut self.position, &mut self.row)?;
-        execution.assign(&node.columns, self.row.drain(..));
+        let has_row = table.lock().read(&mut self.read_position, &mut self.row_buffer)?;
+        execution.assign(&node.columns, self.row_buffer.drain(..));
         Ok(has_row)
     }
 }

@@ -3,29 +3,29 @@
 use catalog::error::SqlResult;
 use planner::plan::Values;
 
-use super::project::compute_batch_row;
+use super::project::project_with_batched_nextval;
 use crate::execution::{Demand, Execution, NodeRef, Operator};
 
 #[derive(Default)]
 pub(super) struct ValuesState {
-    position: usize,
+    next_row_index: usize,
 }
 
 impl Operator for ValuesState {
     type Node = Values;
 
     fn rescan(&mut self, _: NodeRef<Values>, _: &mut Execution, _: Demand) -> SqlResult<()> {
-        self.position = 0;
+        self.next_row_index = 0;
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Values>, execution: &mut Execution) -> SqlResult<bool> {
-        let Some(row) = node.rows.get(self.position) else { return Ok(false) };
-        self.position += 1;
+        let Some(row) = node.rows.get(self.next_row_index) else { return Ok(false) };
+        self.next_row_index += 1;
 
         if execution.plan.nextval_batch_node == Some(node.header.id) {
-            let later_rows = node.rows.len() - self.position;
-            return compute_batch_row(node.columns.iter().zip(row), later_rows, execution).map(|()| true);
+            let later_rows = node.rows.len() - self.next_row_index;
+            return project_with_batched_nextval(node.columns.iter().zip(row), later_rows, execution).map(|()| true);
         }
         for (column, scalar) in node.columns.iter().zip(row) {
             let value = execution.eval(scalar)?;

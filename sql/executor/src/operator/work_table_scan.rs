@@ -8,14 +8,14 @@ use crate::execution::{Demand, Execution, NodeRef, Operator, deserialize_into};
 
 #[derive(Default)]
 pub(super) struct WorkTableScanState {
-    position: RecordCursor,
+    read_position: RecordCursor,
 }
 
 impl Operator for WorkTableScanState {
     type Node = WorkTableScan;
 
     fn rescan(&mut self, _: NodeRef<WorkTableScan>, _: &mut Execution, _: Demand) -> SqlResult<()> {
-        self.position = RecordCursor::default();
+        self.read_position = RecordCursor::default();
         Ok(())
     }
 
@@ -25,7 +25,7 @@ impl Operator for WorkTableScanState {
         let (_, rows) =
             work_table.ok_or_else(|| SqlError::internal("a work table is read outside of its recursion"))?;
 
-        let Some(record) = rows.read(&mut self.position)? else { return Ok(false) };
+        let Some(record) = rows.read(&mut self.read_position)? else { return Ok(false) };
         deserialize_into(&mut state.registers, &node.columns, record)?;
         Ok(true)
     }

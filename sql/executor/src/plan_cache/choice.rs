@@ -118,14 +118,14 @@ impl CachedPlan {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlanHistory {
     settings: PlanSettings,
-    generic: Option<Arc<CachedPlan>>,
+    generic_plan: Option<Arc<CachedPlan>>,
     /// Whether the statement has no usable generic plan. Either generic planning failed, as it does for `CASE WHEN $1
     /// THEN 1 / 0 END`, or the plan cannot be shared between sessions.
     lacks_generic_plan: bool,
     has_run: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
     /// [`VOTES_FOR_GENERIC_PLAN`], the generic plan is used.
-    generic_plan_score: u32,
+    generic_plan_votes: u32,
 }
 
 impl CachedQuery {
@@ -139,26 +139,26 @@ impl CachedQuery {
         maker: &mut dyn PlanMaker,
     ) -> SqlResult<Arc<CachedPlan>> {
         // Do not hold the mutex during planning, which may block and may even run this same statement.
-        let mut history = self.plans.lock().clone();
-        let mut statistics = history.generic.iter().flat_map(|plan| &plan.statistics);
+        let mut history = self.plan_history.lock().clone();
+        let mut statistics = history.generic_plan.iter().flat_map(|plan| &plan.statistics);
         // Other settings or new statistics invalidate both the generic plan and the votes on it.
         if history.settings != settings
             || statistics.any(|(table, version)| maker.statistics_version(table) != *version)
         {
             history = PlanHistory { settings, ..PlanHistory::default() };
-            *self.plans.lock() = history.clone();
+            *self.plan_history.lock() = history.clone();
         }
 
         let uses_generic = match mode {
-            PlanCacheMode::Auto => history.generic_plan_score >= VOTES_FOR_GENERIC_PLAN,
-            PlanCacheMode::GenericByKeys => history.generic.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
+            PlanCacheMode::Auto => history.generic_plan_votes >= VOTES_FOR_GENERIC_PLAN,
+            PlanCacheMode::GenericByKeys => history.generic_plan.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
             PlanCacheMode::ForceGeneric => true,
             PlanCacheMode::ForceCustom => false,
         };
         if uses_generic || parameters.is_empty() {
-            return match history.generic {
+            return match history.generic_plan {
                 Some(plan) => Ok(plan),
-                None => self.make_generic(settings, maker),
+                None => self.make_generic_plan(settings, maker),
             };
         }
 
@@ -166,15 +166,15 @@ impl CachedQuery {
         let should_make_generic = mode != PlanCacheMode::ForceCustom
             && history.has_run
             && !history.lacks_generic_plan
-            && history.generic.is_none();
+            && history.generic_plan.is_none();
         if should_make_generic {
-            match self.make_generic(settings, maker) {
+            match self.make_generic_plan(settings, maker) {
                 Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
                 Ok(_) => {}
                 // Fall back to custom plans if constant folding failed (class 22) or a feature is unsupported (class
                 // 0A).
                 Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => {
-                    self.plans.lock().lacks_generic_plan = true
+                    self.plan_history.lock().lacks_generic_plan = true
                 }
                 Err(error) => return Err(error),
             }
@@ -182,29 +182,29 @@ impl CachedQuery {
 
         // Make a custom plan, and let it vote on the generic one.
         let custom = maker.make_plan(Some(parameters))?;
-        let mut history = self.plans.lock();
+        let mut history = self.plan_history.lock();
         // Do not count the generic plan as equally good if it would call a user-defined function for each row. A custom
         // plan knows the parameters, and so may have evaluated that call only once.
         let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
-        let generic = history.generic.as_deref().filter(|generic| !repeats_calls(generic));
+        let generic = history.generic_plan.as_deref().filter(|generic| !repeats_calls(generic));
         let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
-        history.generic_plan_score = history.generic_plan_score.saturating_add_signed(if is_as_good { 1 } else { -1 });
+        history.generic_plan_votes = history.generic_plan_votes.saturating_add_signed(if is_as_good { 1 } else { -1 });
         history.has_run = true;
         Ok(Arc::new(custom))
     }
 
     /// Makes the generic plan, and caches it unless it is private to a session or the settings have changed meanwhile.
-    fn make_generic(&self, settings: PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
+    fn make_generic_plan(&self, settings: PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
         let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
 
-        let mut history = self.plans.lock();
+        let mut history = self.plan_history.lock();
         // A private plan has a constant that a user's function computed, possibly from one session's state.
         if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
             history.lacks_generic_plan = true;
         } else if history.settings == settings {
-            history.generic = Some(Arc::clone(&plan));
+            history.generic_plan = Some(Arc::clone(&plan));
             // A plan that reads only by unique keys suits all parameters, and so needs no votes.
-            history.generic_plan_score = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC_PLAN } else { 0 };
+            history.generic_plan_votes = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC_PLAN } else { 0 };
         }
         Ok(plan)
     }

@@ -53,11 +53,11 @@ pub struct CachedQuery {
     pub may_wait: bool,
     /// An unpopulated materialized view that the statement reads, if any.
     unpopulated_view: Option<Table>,
-    valid_for: ValidCatalog,
-    plans: Mutex<choice::PlanHistory>,
+    last_valid_catalog: ValidCatalog,
+    plan_history: Mutex<choice::PlanHistory>,
     is_shared: AtomicBool,
     /// The result of [`CachedQuery::for_cursor`], unless that is this query itself.
-    for_cursor: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
+    cursor_query: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
 }
 
 impl AsRef<Statement> for CachedQuery {
@@ -125,10 +125,10 @@ impl CachedQuery {
             locks_rows: !row_locked_oids.is_empty(),
             may_wait: statement.is_volatile() || statement.calls_users(),
             unpopulated_view,
-            valid_for: ValidCatalog::default(),
-            plans: Mutex::default(),
+            last_valid_catalog: ValidCatalog::default(),
+            plan_history: Mutex::default(),
             is_shared: AtomicBool::new(false),
-            for_cursor: std::sync::OnceLock::new(),
+            cursor_query: std::sync::OnceLock::new(),
             statement,
         }))
     }
@@ -136,7 +136,7 @@ impl CachedQuery {
     /// Returns the query that a cursor runs. Its rows may end with hidden columns for WHERE CURRENT OF, which
     /// [`CachedQuery::column_types`] does not count.
     pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
-        let cursor_query = self.for_cursor.get_or_init(|| {
+        let cursor_query = self.cursor_query.get_or_init(|| {
             // WHERE CURRENT OF finds the row by its primary key if it can, so the query must also output the key's
             // columns.
             let key_positions = self.cursor_key_table().map(|table| {

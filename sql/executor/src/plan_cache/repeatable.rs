@@ -3,7 +3,7 @@
 use super::CachedQuery;
 
 /// The session functions that change nothing, or nothing that outlives a rollback. `*` stands for any end of the name.
-const REPEATABLE_FUNCTIONS: &[&str] = &[
+const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "cron_invoker",
     "current_*",
     "has_largeobject_privilege",
@@ -41,7 +41,7 @@ const REPEATABLE_FUNCTIONS: &[&str] = &[
 
 /// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
 pub fn is_repeatable_function(name: &str) -> bool {
-    REPEATABLE_FUNCTIONS.iter().any(|pattern| match pattern.strip_suffix('*') {
+    RETRY_SAFE_FUNCTIONS.iter().any(|pattern| match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix),
         None => name == *pattern,
     })

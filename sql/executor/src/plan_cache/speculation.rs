@@ -40,7 +40,7 @@ impl CachedPlan {
         if is_long_read
             || !speculation::saves_round_trips(client, takes_locks, tables())
             || tables().any(|table| table.family.callable.has_session_expression())
-            || !has_undoable_calls(query.statement())
+            || !has_only_undoable_calls(query.statement())
         {
             return None;
         }
@@ -52,7 +52,7 @@ impl CachedPlan {
             match &*node.kind {
                 NodeKind::SystemScan(_) | NodeKind::Columnar(_) => return None,
                 NodeKind::Scan(scan) if matches!(scan.access, Access::Nearest(_)) => return None,
-                NodeKind::ModifyTable(write) if !may_speculate(write, catalog) => return None,
+                NodeKind::ModifyTable(write) if !may_speculate_write(write, catalog) => return None,
                 NodeKind::ModifyTable(write) => {
                     needs_rounds |= write.on_conflict.is_some()
                         || write.relation.tables().any(|table| {
@@ -75,7 +75,7 @@ impl CachedPlan {
 
 /// Returns whether the statement's functions only compute values. If a user's function calls into the session all the
 /// same, that ends the run ([`kv::Txn::forbid_speculation`]).
-fn has_undoable_calls(statement: &Statement) -> bool {
+fn has_only_undoable_calls(statement: &Statement) -> bool {
     // `tree::function` looks in the thread's current catalog, which must be the statement's to have its user-defined
     // functions.
     if statement.calls_users() {
@@ -98,7 +98,7 @@ fn has_undoable_calls(statement: &Statement) -> bool {
 }
 
 /// Returns whether a write is short, and neither it nor its foreign keys' actions run a user's code.
-fn may_speculate(write: &ModifyTable, catalog: &CatalogSnapshot) -> bool {
+fn may_speculate_write(write: &ModifyTable, catalog: &CatalogSnapshot) -> bool {
     // A foreign key action writes the tables that it locks in RowExclusive mode.
     let runs_code = |(id, mode): (u32, Mode)| {
         let needs_session = catalog.by_id(id).is_none_or(|table| table.family.callable.has_session_expression());

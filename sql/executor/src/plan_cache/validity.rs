@@ -37,7 +37,8 @@ impl CachedQuery {
     ///
     /// A new object that would shadow a used one does not invalidate the statement, as in PostgreSQL.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        Arc::ptr_eq(&self.catalog, catalog) || self.valid_for.check(catalog, || self.has_same_dependencies(catalog))
+        Arc::ptr_eq(&self.catalog, catalog)
+            || self.last_valid_catalog.check(catalog, || self.has_same_dependencies(catalog))
     }
 
     /// Returns whether everything that the statement depends on is the same in `now` as when it was analysed.

@@ -33,8 +33,8 @@ thread_local! {
 
 /// Empties this thread's cache of compiled functions and their analysed statements. Functions that are currently
 /// running are not affected.
-pub(super) fn clear() {
-    drop(SESSION_CACHE.with(|cache| cache.views.take()));
+pub(super) fn clear_session_cache() {
+    drop(SESSION_CACHE.with(|cache| cache.catalog_views.take()));
     plpgsql::clear_cache();
 }
 
@@ -42,7 +42,7 @@ pub(super) fn clear() {
 #[derive(Default)]
 pub(super) struct RoutineCache {
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
-    views: RefCell<Vec<Rc<CatalogView>>>,
+    catalog_views: RefCell<Vec<Rc<CatalogView>>>,
 }
 
 /// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
@@ -82,7 +82,7 @@ impl PreparedStatement {
     /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE. Fails with 42501 if a privilege is missing.
     pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         statement.check_privileges()?;
-        register_types(&statement);
+        register_user_types(&statement);
 
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
@@ -108,7 +108,7 @@ impl PreparedStatement {
 
 /// Makes the user-defined types of a statement known to the kernels, for evaluating its expressions directly.
 #[inline]
-pub(super) fn register_types(statement: &Statement) {
+pub(super) fn register_user_types(statement: &Statement) {
     for type_oid in statement.user_types().iter().copied() {
         pg::kernel::register_type(type_oid);
     }
@@ -142,7 +142,7 @@ impl RoutineCache {
             _ => false,
         };
 
-        let mut views = self.views.borrow_mut();
+        let mut views = self.catalog_views.borrow_mut();
         if let Some(index) = views.iter().position(is_same) {
             // Move the entry to the front, so that the least recently used one is dropped first.
             views[..=index].rotate_right(1);

@@ -4,7 +4,7 @@ use pg::catalog;
 pub(super) use pg::{tree::base_type as base, types::shown as name};
 
 /// Returns the type and the modifier below all domains.
-pub(super) fn base_typmod(type_oid: u32, type_mod: i32) -> (u32, i32) {
+pub(super) fn base_type_and_typmod(type_oid: u32, type_mod: i32) -> (u32, i32) {
     catalog::base_type(type_oid, type_mod)
 }
 

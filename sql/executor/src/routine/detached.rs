@@ -29,7 +29,7 @@ fn no_tables_error() -> pg::Error {
     not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE")
 }
 
-fn needs_session<T>() -> SqlResult<T> {
+fn fail_without_session<T>() -> SqlResult<T> {
     Err(SqlError::from(no_tables_error()))
 }
 
@@ -55,21 +55,21 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
 
     let mut executor = Executor::start(plan, parameters.to_vec(), None, SpillSpace::default(), Demand::All);
     let mut rows = Rows::new();
-    while executor.next_row(&NoSession(runtime), runtime).map_err(outside)? {
+    while executor.next_row(&SessionlessBackend(runtime), runtime).map_err(outside)? {
         rows.push(executor.row().cloned().collect());
     }
     Ok(rows)
 }
 
 /// The backend of a query without tables.
-struct NoSession<'r, 'a>(&'r Runtime<'a>);
+struct SessionlessBackend<'r, 'a>(&'r Runtime<'a>);
 
-impl Backend for NoSession<'_, '_> {
+impl Backend for SessionlessBackend<'_, '_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
         // Without tables nothing should have to wait, so one poll is enough.
         match futures::FutureExt::now_or_never(future) {
             Some(()) => Ok(()),
-            None => needs_session(),
+            None => fail_without_session(),
         }
     }
 
@@ -86,13 +86,13 @@ impl Backend for NoSession<'_, '_> {
     }
 
     fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
-        needs_session()
+        fail_without_session()
     }
 }
 
-impl WriteBackend for NoSession<'_, '_> {
+impl WriteBackend for SessionlessBackend<'_, '_> {
     fn lock_tables(&self, _: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
-        needs_session()
+        fail_without_session()
     }
 
     fn settings(&self) -> FormatSettings {
@@ -100,7 +100,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn next_row_id(&self) -> SqlResult<i64> {
-        needs_session()
+        fail_without_session()
     }
 
     fn expect_nextval_calls(&self, _: usize) -> usize {
@@ -108,7 +108,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn run_action(&self, _: foreign::Statement, _: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
-        needs_session()
+        fail_without_session()
     }
 
     fn current_user(&self) -> u32 {
@@ -116,7 +116,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn run_trigger_as(&self, _: u32, _: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
-        needs_session()
+        fail_without_session()
     }
 
     fn is_nested(&self) -> bool {
@@ -124,10 +124,10 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn begin_load(&self, _: &Table, _: bool) -> SqlResult<Option<LoadWriter>> {
-        needs_session()
+        fail_without_session()
     }
 
     fn end_load(&self, _: &mut EventQueue) -> SqlResult<()> {
-        needs_session()
+        fail_without_session()
     }
 }

@@ -11,20 +11,20 @@ use pg::{
 };
 
 use super::{
-    cache::{CatalogView, PreparedStatement, RoutineCache, register_types},
+    cache::{CatalogView, PreparedStatement, RoutineCache, register_user_types},
     detached,
 };
 
 /// The catalog and the runtime in which one call of a function runs its statements.
 pub(super) struct CallFrame<'a> {
-    routines: Rc<RoutineCache>,
-    view: RefCell<Rc<CatalogView>>,
-    /// The runtime for the catalog of `view`.
+    routine_cache: Rc<RoutineCache>,
+    catalog_view: RefCell<Rc<CatalogView>>,
+    /// The runtime for the catalog of `catalog_view`.
     runtime: RefCell<Rc<Runtime<'a>>>,
 }
 
 /// Returns the runtime in which a function's body evaluates its expressions.
-fn body_runtime<'a>(
+fn function_body_runtime<'a>(
     caller: &Runtime<'a>,
     view: &CatalogView,
     scope: &'a CallScope,
@@ -39,8 +39,12 @@ impl<'a> CallFrame<'a> {
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope) -> Result<Self> {
         let routines = RoutineCache::for_caller(caller)?;
         let view = routines.current_view(caller)?;
-        let runtime = body_runtime(caller, &view, scope, &routines);
-        Ok(CallFrame { routines, view: RefCell::new(view), runtime: RefCell::new(Rc::new(runtime)) })
+        let runtime = function_body_runtime(caller, &view, scope, &routines);
+        Ok(CallFrame {
+            routine_cache: routines,
+            catalog_view: RefCell::new(view),
+            runtime: RefCell::new(Rc::new(runtime)),
+        })
     }
 
     #[inline]
@@ -50,8 +54,8 @@ impl<'a> CallFrame<'a> {
 
     /// Returns the number that identifies the current [`CatalogView`].
     #[inline]
-    pub(super) fn generation(&self) -> u64 {
-        self.view.borrow().generation
+    pub(super) fn catalog_view_generation(&self) -> u64 {
+        self.catalog_view.borrow().generation
     }
 
     /// Returns the session's current user, search path and settings, for analysing a statement.
@@ -61,8 +65,8 @@ impl<'a> CallFrame<'a> {
         SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_session_snapshot() }
     }
 
-    pub(super) fn view(&self) -> Rc<CatalogView> {
-        Rc::clone(&self.view.borrow())
+    pub(super) fn catalog_view(&self) -> Rc<CatalogView> {
+        Rc::clone(&self.catalog_view.borrow())
     }
 
     /// Returns the session's statement interface. Fails with 0A000 if there is no session.
@@ -74,15 +78,20 @@ impl<'a> CallFrame<'a> {
     }
 
     /// Picks up changes to the session's catalog, user or search path, which any statement may have made.
-    pub(super) fn refresh(&self) -> Result<()> {
+    pub(super) fn refresh_catalog_view(&self) -> Result<()> {
         let runtime = self.runtime();
         if runtime.host().statements().is_some() {
-            let view = self.routines.current_view(&runtime)?;
+            let view = self.routine_cache.current_view(&runtime)?;
             // A runtime is bound to one catalog, so a new catalog needs a new runtime.
-            if !Arc::ptr_eq(&view.catalog, &self.view.borrow().catalog) {
-                self.runtime.replace(Rc::new(body_runtime(&runtime, &view, runtime.call_scope(), &self.routines)));
+            if !Arc::ptr_eq(&view.catalog, &self.catalog_view.borrow().catalog) {
+                self.runtime.replace(Rc::new(function_body_runtime(
+                    &runtime,
+                    &view,
+                    runtime.call_scope(),
+                    &self.routine_cache,
+                )));
             }
-            self.view.replace(view);
+            self.catalog_view.replace(view);
         }
 
         // A nested statement may have replaced the thread's current catalog and types.
@@ -97,7 +106,7 @@ impl<'a> CallFrame<'a> {
     }
 
     /// Sends the notices of an analysis to the client, and returns the rest of it.
-    pub(super) fn report(&self, analysis: Result<Analysis>) -> Result<Analysis> {
+    pub(super) fn send_analysis_notices(&self, analysis: Result<Analysis>) -> Result<Analysis> {
         let runtime = self.runtime();
         let mut analysis = analysis?;
         runtime.activate();
@@ -109,13 +118,13 @@ impl<'a> CallFrame<'a> {
 
     /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
     /// `prepare` again.
-    pub(super) fn prepare_and_lock(
+    pub(super) fn prepare_and_lock_tables(
         &self,
         mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
     ) -> Result<Rc<PreparedStatement>> {
         loop {
             let prepared = prepare()?;
-            if self.try_lock(&prepared)? {
+            if self.try_lock_tables(&prepared)? {
                 return Ok(prepared);
             }
         }
@@ -123,7 +132,7 @@ impl<'a> CallFrame<'a> {
 
     /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
     /// prepared again.
-    pub(super) fn try_lock(&self, prepared: &PreparedStatement) -> Result<bool> {
+    pub(super) fn try_lock_tables(&self, prepared: &PreparedStatement) -> Result<bool> {
         let runtime = self.runtime();
         runtime.host().interrupted()?;
         // Only a VOLATILE function may write.
@@ -136,7 +145,7 @@ impl<'a> CallFrame<'a> {
             && prepared.expressions.is_none()
             && !session.lock(&prepared.nested)?
         {
-            self.refresh()?;
+            self.refresh_catalog_view()?;
             return Ok(false);
         }
         Ok(true)
@@ -144,7 +153,7 @@ impl<'a> CallFrame<'a> {
 
     /// Runs a statement whose tables are already locked; see [`StatementHost::execute`]. A procedure that EXECUTE calls
     /// may not end the transaction.
-    pub(super) fn run_into(
+    pub(super) fn run_into_sink(
         &self,
         prepared: &PreparedStatement,
         parameters: &[Value],
@@ -158,10 +167,10 @@ impl<'a> CallFrame<'a> {
 
         let count = if let Some(expressions) = &prepared.expressions {
             // A plain select list is evaluated here, without a plan.
-            register_types(statement);
-            let atomic_runtime = atomic_scope
-                .as_ref()
-                .map(|scope| runtime.for_body(runtime.catalog(), scope, Rc::<RoutineCache>::clone(&self.routines)));
+            register_user_types(statement);
+            let atomic_runtime = atomic_scope.as_ref().map(|scope| {
+                runtime.for_body(runtime.catalog(), scope, Rc::<RoutineCache>::clone(&self.routine_cache))
+            });
             let mut environment = RowEnvironment::new(&[], parameters, atomic_runtime.as_ref().unwrap_or(&runtime));
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
@@ -179,13 +188,18 @@ impl<'a> CallFrame<'a> {
         };
 
         // The statement may have changed the catalog, the user or the search path.
-        self.refresh().map(|()| count)
+        self.refresh_catalog_view().map(|()| count)
     }
 
-    /// Like [`CallFrame::run_into`], but returns the rows.
-    pub(super) fn run(&self, prepared: &PreparedStatement, parameters: &[Value], limit: Option<u64>) -> Result<Rows> {
+    /// Like [`CallFrame::run_into_sink`], but returns the rows.
+    pub(super) fn run_and_collect(
+        &self,
+        prepared: &PreparedStatement,
+        parameters: &[Value],
+        limit: Option<u64>,
+    ) -> Result<Rows> {
         let mut rows = Rows::new();
-        self.run_into(prepared, parameters, limit, &mut |row| {
+        self.run_into_sink(prepared, parameters, limit, &mut |row| {
             rows.push(row);
             Ok(())
         })?;
@@ -194,18 +208,19 @@ impl<'a> CallFrame<'a> {
 
     /// Analyses and runs a statement without parameters. Returns its columns and its rows.
     pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<pg::Column>, Rows)> {
-        let prepared = self.prepare_and_lock(|| {
-            let analysis = analyzer::analyze(parsed, &self.view().catalog, &[], false, &self.session_snapshot());
-            PreparedStatement::new(self.report(analysis)?.into_single()?, &self.runtime())
+        let prepared = self.prepare_and_lock_tables(|| {
+            let analysis =
+                analyzer::analyze(parsed, &self.catalog_view().catalog, &[], false, &self.session_snapshot());
+            PreparedStatement::new(self.send_analysis_notices(analysis)?.into_single()?, &self.runtime())
         })?;
-        Ok((prepared.nested.statement.columns(), self.run(&prepared, &[], None)?))
+        Ok((prepared.nested.statement.columns(), self.run_and_collect(&prepared, &[], None)?))
     }
 
     /// Runs a statement that is neither a query nor a change of rows.
     pub(super) fn run_utility(&self, text: &str) -> Result<u64> {
         self.runtime().call_scope().check_writes(&command_name(text))?;
         let count = self.session()?.utility(text)?;
-        self.refresh().map(|()| count)
+        self.refresh_catalog_view().map(|()| count)
     }
 }
 

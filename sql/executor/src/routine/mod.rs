@@ -38,11 +38,11 @@ pub fn install() {
 
 /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
 pub fn call_event_trigger(runtime: &Runtime<'_>, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
-    let function = definition(runtime, function)?;
+    let function = look_up_function(runtime, function)?;
     let may_commit = false;
     let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, may_commit);
     let call = || plpgsql::run_event_trigger(&CallFrame::new(runtime, &scope)?, &function, [event.name(), tag]);
-    with_settings(runtime, &function, call)
+    with_function_settings(runtime, &function, call)
 }
 
 /// Turns DO into a query that calls a function which only that query knows. Fails if the code cannot be parsed.
@@ -52,15 +52,15 @@ pub fn code_statement(
     session: &SessionSnapshot,
 ) -> Result<Statement> {
     let Node::DoStmt(statement) = parsed.node() else { return Err(Error::internal("a statement is not DO")) };
-    let code = plpgsql::syntax::inline_code(statement)?;
-    plpgsql::validate_inline(code, parsed.source().0, catalog, session)?;
+    let code = plpgsql::syntax::do_block_code(statement)?;
+    plpgsql::validate_do_block(code, parsed.source().0, catalog, session)?;
 
     // The function exists only in a catalog of this statement, layered over the session's.
     let oid = oids::oid_of_relation(INLINE_CODE);
     let mut definition = Definition::new(INLINE_CODE);
     definition.push(Function {
         oid,
-        name: plpgsql::INLINE_NAME.to_owned(),
+        name: plpgsql::DO_BLOCK_NAME.to_owned(),
         language: PLPGSQL,
         result: oid::VOID,
         source: code.to_owned(),
@@ -75,11 +75,11 @@ pub fn code_statement(
 /// A call as lowering has prepared it: behind the declared arguments may come a collation and a column definition list.
 struct Invocation<'a> {
     function: Arc<Function>,
-    types: &'a [u32],
+    argument_types: &'a [u32],
     arguments: &'a [Value],
     collation: Option<u32>,
-    result: u32,
-    columns: Option<Vec<ResultColumn>>,
+    result_type: u32,
+    column_definitions: Option<Vec<ResultColumn>>,
 }
 
 impl<'a> Invocation<'a> {
@@ -96,13 +96,26 @@ impl<'a> Invocation<'a> {
         let (types, collation) = pg::split_routine_collation(declared_count, types);
         let types = &types[..declared_count.min(types.len())];
         let arguments = &arguments[..declared_count.min(arguments.len())];
-        Invocation { function, types, arguments, collation, result, columns }
+        Invocation {
+            function,
+            argument_types: types,
+            arguments,
+            collation,
+            result_type: result,
+            column_definitions: columns,
+        }
     }
 
-    fn call(&self) -> FunctionCall<'_> {
+    fn as_function_call(&self) -> FunctionCall<'_> {
         let collation = self.collation.unwrap_or(0);
-        let columns = self.columns.as_deref();
-        FunctionCall { function: &self.function, argument_types: self.types, collation, result: self.result, columns }
+        let columns = self.column_definitions.as_deref();
+        FunctionCall {
+            function: &self.function,
+            argument_types: self.argument_types,
+            collation,
+            result: self.result_type,
+            columns,
+        }
     }
 
     fn run_plpgsql(&self, runtime: &Runtime<'_>) -> Result<plpgsql::ResultSet> {
@@ -110,9 +123,9 @@ impl<'a> Invocation<'a> {
             if is_do_block(&self.function) {
                 // The block's SQL was checked when the DO statement was analysed.
                 let checks_syntax = false;
-                plpgsql::run_inline(frame, &self.function.source, checks_syntax)
+                plpgsql::run_do_block(frame, &self.function.source, checks_syntax)
             } else {
-                plpgsql::run_function(frame, self.call(), self.arguments)
+                plpgsql::run_function(frame, self.as_function_call(), self.arguments)
             }
         })
     }
@@ -130,7 +143,7 @@ impl Functions for UserFunctionExecutor {
         arguments: &[Value],
         is_granted: bool,
     ) -> Result<Vec<Value>> {
-        let function = definition(runtime, function)?;
+        let function = look_up_function(runtime, function)?;
         // A function in another language, such as one of an extension, may have a built-in implementation.
         if !matches!(function.language, SQL | PLPGSQL)
             && let Some(values) = runtime.call_native(function.oid, types, arguments)
@@ -140,12 +153,14 @@ impl Functions for UserFunctionExecutor {
 
         // `is_granted` means that the EXECUTE privilege needs no check for this call.
         if !is_granted {
-            check_execute(runtime, &function)?;
+            check_execute_privilege(runtime, &function)?;
         }
 
         let call = Invocation::new(function, types, arguments);
         match call.function.language {
-            SQL => run_in_frame(runtime, &call.function, |frame| sql::call(frame, call.call(), call.arguments)),
+            SQL => {
+                run_in_frame(runtime, &call.function, |frame| sql::call(frame, call.as_function_call(), call.arguments))
+            }
             _ => call.run_plpgsql(runtime)?.into_values(),
         }
     }
@@ -159,31 +174,31 @@ impl Functions for UserFunctionExecutor {
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         // Streaming needs a session. `None` makes the caller compute all values at once.
-        let function = runtime.host().statements().and_then(|_| definition(runtime, function).ok());
+        let function = runtime.host().statements().and_then(|_| look_up_function(runtime, function).ok());
         let Some(function) = function else { return Ok(None) };
 
         let call = Invocation::new(function, types, arguments);
         Ok(Some(match call.function.language {
             // The function runs to its end, and its values wait in a store that can spill to disk.
             PLPGSQL => {
-                check_execute(runtime, &call.function)?;
+                check_execute_privilege(runtime, &call.function)?;
                 Box::new(call.run_plpgsql(runtime)?)
             }
             // In FROM, a function's SET clause must apply to the whole call.
             SQL if !is_in_from || call.function.options.settings.is_empty() => {
-                check_execute(runtime, &call.function)?;
+                check_execute_privilege(runtime, &call.function)?;
                 let rows = run_in_frame(runtime, &call.function, |frame| {
                     let is_lazy = true;
-                    sql::start(frame, call.call(), call.arguments, is_lazy)
+                    sql::start(frame, call.as_function_call(), call.arguments, is_lazy)
                 })?;
-                Box::new(SqlSetCall { function: call.function, rows })
+                Box::new(SuspendedSqlFunction { function: call.function, rows })
             }
             _ => return Ok(None),
         }))
     }
 
     fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query> {
-        let function = definition(runtime, function).ok()?;
+        let function = look_up_function(runtime, function).ok()?;
         // `types` may end with the call's collation, which is no argument.
         let (argument_types, _) = pg::split_routine_collation(function.input_types.len(), types);
         if argument_types.len() != function.input_types.len() {
@@ -196,7 +211,7 @@ impl Functions for UserFunctionExecutor {
         let call = Invocation::new(function, (types, result), &[]);
 
         let frame = CallFrame::new(runtime, runtime.call_scope()).ok();
-        let query = frame.and_then(|frame| sql::inlinable_body(&frame, call.call()));
+        let query = frame.and_then(|frame| sql::inlinable_body(&frame, call.as_function_call()));
         // Analysing the body has replaced the thread's current catalog. Restore the caller's.
         runtime.activate();
         query
@@ -208,7 +223,7 @@ impl Functions for UserFunctionExecutor {
         call: TriggerCall<'_>,
         call_scope: CallScope,
     ) -> Result<Option<Vec<Value>>> {
-        let function = definition(runtime, call.trigger.function)?;
+        let function = look_up_function(runtime, call.trigger.function)?;
         if function.language != PLPGSQL {
             return trigger_functions::call(runtime, call);
         }
@@ -216,7 +231,9 @@ impl Functions for UserFunctionExecutor {
         let may_commit = false;
         let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, may_commit);
         scope.transition_tables = call_scope.transition_tables;
-        run_call(runtime, &function, || plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call))
+        run_tracked_call(runtime, &function, || {
+            plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call)
+        })
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -236,7 +253,7 @@ impl Functions for UserFunctionExecutor {
     }
 
     fn clear_cache(&self) {
-        cache::clear();
+        cache::clear_session_cache();
     }
 
     fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
@@ -246,20 +263,20 @@ impl Functions for UserFunctionExecutor {
 
 /// A call of a set-returning SQL function that is suspended between batches of rows. The function's SET clauses and
 /// SECURITY DEFINER are in effect only while it computes a batch.
-struct SqlSetCall {
+struct SuspendedSqlFunction {
     function: Arc<Function>,
     rows: sql::ResultRows,
 }
 
-impl ValueStream for SqlSetCall {
+impl ValueStream for SuspendedSqlFunction {
     fn next(&mut self, max_values: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(max_values).collect();
-        with_settings(runtime, &self.function, read)
+        with_function_settings(runtime, &self.function, read)
     }
 }
 
 /// Looks up a function. A session has its current definition, which may be newer than the calling statement's plan.
-fn definition(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
+fn look_up_function(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
     let current_view = || cache::RoutineCache::for_caller(runtime)?.current_view(runtime);
     let session_definition = runtime.host().statements().and_then(|_| current_view().ok()?.catalog.function(function));
     session_definition
@@ -275,7 +292,7 @@ fn is_do_block(function: &Function) -> bool {
 
 /// Checks the EXECUTE privilege for one call. Checking once per statement would not be enough, because a function may
 /// also be called indirectly, by a domain's constraint or a stored expression.
-fn check_execute(runtime: &Runtime<'_>, function: &Function) -> Result<()> {
+fn check_execute_privilege(runtime: &Runtime<'_>, function: &Function) -> Result<()> {
     runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))
 }
 
@@ -289,14 +306,14 @@ fn run_in_frame<T>(
     let may_commit = is_do_block(function) || (function.kind == FunctionKind::Procedure && function.language != SQL);
     let scope =
         runtime.call_scope().for_function(may_commit || function.volatility == Volatility::Volatile, may_commit);
-    run_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
+    run_tracked_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
 }
 
 /// Runs the `body` of one call with the function's settings, and counts the call if `track_functions` says so.
 #[inline]
-fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+fn run_tracked_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_tracked = runtime.host().begin_tracked_call(function.language == SQL);
-    let result = with_settings(runtime, function, body);
+    let result = with_function_settings(runtime, function, body);
     if is_tracked {
         runtime.host().end_tracked_call((result.is_ok() && !is_do_block(function)).then_some(function.oid));
     }
@@ -305,7 +322,11 @@ fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -
 
 /// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails
 /// with 54001 if calls nest too deeply.
-fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+fn with_function_settings<T>(
+    runtime: &Runtime<'_>,
+    function: &Function,
+    body: impl FnOnce() -> Result<T>,
+) -> Result<T> {
     let result = if function.options.is_security_definer || !function.options.settings.is_empty() {
         runtime.check_function_settings(&function.options.settings)?;
         runtime

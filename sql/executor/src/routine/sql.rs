@@ -22,14 +22,14 @@ use super::{cache::PreparedStatement, data_type, frame::CallFrame, utility};
 
 /// An SQL function, specialised for the types and the collation of a call.
 pub(super) struct SqlFunction {
-    function: Arc<pg::catalog::Function>,
+    definition: Arc<pg::catalog::Function>,
     argument_types: Vec<u32>,
     collation: u32,
-    result: u32,
-    columns: Option<Vec<ResultColumn>>,
+    result_type: u32,
+    column_definitions: Option<Vec<ResultColumn>>,
     /// The statements of a body that is a string.
     parsed_statements: Vec<ParsedStatement>,
-    statements: Vec<OnceCell<Rc<BodyStatement>>>,
+    analysed_statements: Vec<OnceCell<Rc<BodyStatement>>>,
     /// If a statement has a literal such as `'today'`, the start of the client's statement in which that was read.
     time_literal_read_at: Cell<Option<i64>>,
 }
@@ -37,10 +37,10 @@ pub(super) struct SqlFunction {
 /// An analysed statement of a body.
 struct BodyStatement {
     /// The statement itself, or what rules have made of it.
-    parts: Vec<Rc<PreparedStatement>>,
+    rewritten_statements: Vec<Rc<PreparedStatement>>,
     /// The part that yields the rows.
-    main: Option<usize>,
-    shape: Option<ResultShape>,
+    main_statement_index: Option<usize>,
+    result_shape: Option<ResultShape>,
 }
 
 /// How the rows of the last statement become the function's values.
@@ -49,16 +49,16 @@ struct ResultShape {
     /// If the columns are the fields of a value, their types. Otherwise the only column is the value.
     composite_field_types: Option<Vec<u32>>,
     /// The fields that a value of type `record` must have.
-    fields: Option<Arc<[ResultColumn]>>,
-    names: Option<Arc<[String]>>,
+    expected_record_fields: Option<Arc<[ResultColumn]>>,
+    field_names: Option<Arc<[String]>>,
 }
 
 impl ResultShape {
     /// Converts a row of the last statement to a value of the function.
-    fn value(&self, row: Vec<Value>) -> Result<Value> {
+    fn row_to_value(&self, row: Vec<Value>) -> Result<Value> {
         let mut record = match &self.composite_field_types {
             Some(types) => Box::new(Record::new(types.clone(), row)),
-            None => match (row.into_iter().next().unwrap_or(Value::Null), &self.fields) {
+            None => match (row.into_iter().next().unwrap_or(Value::Null), &self.expected_record_fields) {
                 // The only column is a record. Its fields must have the expected types, apart from domains.
                 (Value::Record(mut record), Some(fields)) => {
                     let base = |field: &ResultColumn| ResultColumn { oid: data_type::base(field.oid), ..field.clone() };
@@ -71,7 +71,7 @@ impl ResultShape {
             },
         };
 
-        record.names.clone_from(&self.names);
+        record.names.clone_from(&self.field_names);
         Ok(Value::Record(record))
     }
 }
@@ -94,7 +94,7 @@ impl ResultRows {
             }
             None => self.rows.next(),
         };
-        row.map(|row| self.shape.value(row)).transpose()
+        row.map(|row| self.shape.row_to_value(row)).transpose()
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn has_time_constant(statement: &Statement) -> bool {
 }
 
 /// Returns the settings for analysing a body. Outside a client's session, it has the search path of its creation.
-fn body_session(frame: &CallFrame<'_>, function: &pg::catalog::Function) -> SessionSnapshot {
+fn body_analysis_settings(frame: &CallFrame<'_>, function: &pg::catalog::Function) -> SessionSnapshot {
     let mut session = frame.session_snapshot();
     let sets_path = function.options.settings.iter().any(|setting| setting.starts_with("search_path="));
     if !session.user.has_search_path && !sets_path && function.sql_body.is_none() {
@@ -132,20 +132,20 @@ impl SqlFunction {
         };
 
         Ok(SqlFunction {
-            function,
+            definition: function,
             argument_types: call.argument_types.to_vec(),
             collation: call.collation,
-            result: call.result,
-            columns: call.columns.map(<[_]>::to_vec),
-            statements: (0..count).map(|_| OnceCell::new()).collect(),
+            result_type: call.result,
+            column_definitions: call.columns.map(<[_]>::to_vec),
+            analysed_statements: (0..count).map(|_| OnceCell::new()).collect(),
             parsed_statements,
             time_literal_read_at: Cell::new(None),
         })
     }
 
     /// Returns the form of a function for a call in the frame's current catalog.
-    fn cached(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Result<Rc<Self>> {
-        let view = frame.view();
+    fn get_or_parse(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Result<Rc<Self>> {
+        let view = frame.catalog_view();
         let mut functions = view.sql_functions.borrow_mut();
         let forms = functions.entry(call.function.oid).or_default();
         // A form with a literal such as `'today'` lasts only for the client's statement in which that was read.
@@ -154,10 +154,10 @@ impl SqlFunction {
         });
 
         let matches_call = |form: &&Rc<SqlFunction>| {
-            (&form.argument_types[..], form.collation, form.result)
+            (&form.argument_types[..], form.collation, form.result_type)
                 == (call.argument_types, call.collation, call.result)
-                && form.columns.as_deref() == call.columns
-                && Arc::ptr_eq(&form.function, call.function)
+                && form.column_definitions.as_deref() == call.columns
+                && Arc::ptr_eq(&form.definition, call.function)
         };
         if let Some(form) = forms.iter().find(matches_call) {
             return Ok(Rc::clone(form));
@@ -168,93 +168,109 @@ impl SqlFunction {
         Ok(form)
     }
 
-    fn call(&self) -> FunctionCall<'_> {
-        let SqlFunction { function, argument_types, collation, result, columns, .. } = self;
+    fn as_function_call(&self) -> FunctionCall<'_> {
+        let SqlFunction {
+            definition: function,
+            argument_types,
+            collation,
+            result_type: result,
+            column_definitions: columns,
+            ..
+        } = self;
         FunctionCall { function, argument_types, collation: *collation, result: *result, columns: columns.as_deref() }
     }
 
     /// Returns the parse tree of the body's statement at `index`.
-    fn node(&self, index: usize) -> Result<&Node> {
-        match &self.function.sql_body {
+    fn statement_parse_tree(&self, index: usize) -> Result<&Node> {
+        match &self.definition.sql_body {
             Some(body) => Ok(standard_statements(body.node()?)[index]),
             None => Ok(self.parsed_statements[index].node()),
         }
     }
 
     /// Casts the columns of the last statement to the result.
-    fn shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
+    fn cast_to_result_shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
         // `is_packed` means that the query's columns are the fields of one composite result.
-        let is_packed = analyzer.cast_result(self.call(), Some(query))?;
-        let fields = if self.result == RECORD { analyzer.result_fields(self.call())? } else { None };
+        let is_packed = analyzer.cast_result(self.as_function_call(), Some(query))?;
+        let fields = if self.result_type == RECORD { analyzer.result_fields(self.as_function_call())? } else { None };
         let names = match &fields {
             Some(fields) => Some(fields.iter().map(|field| field.name.clone()).collect()),
-            None => (self.result == RECORD).then(|| query.outputs().map(|target| target.name.clone()).collect()),
+            None => (self.result_type == RECORD).then(|| query.outputs().map(|target| target.name.clone()).collect()),
         };
 
         Ok(ResultShape {
             composite_field_types: is_packed.then(|| query.outputs().map(|target| target.expr.ty).collect()),
-            fields: fields.map(Arc::from),
-            names,
+            expected_record_fields: fields.map(Arc::from),
+            field_names: names,
         })
     }
 
     /// Analyses the body's statement at `index`. The shape is returned for the one that gives the function's result.
-    fn analyze(&self, frame: &CallFrame<'_>, index: usize) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
-        let view = frame.view();
-        let session = body_session(frame, &self.function);
+    fn analyze_statement(
+        &self,
+        frame: &CallFrame<'_>,
+        index: usize,
+    ) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
+        let view = frame.catalog_view();
+        let session = body_analysis_settings(frame, &self.definition);
         let mut analyzer = frame.analyzer(&view, &session);
-        let mut query = analyzer.function_statement(self.call(), self.node(index)?)?;
+        let mut query = analyzer.function_statement(self.as_function_call(), self.statement_parse_tree(index)?)?;
 
-        let is_result = index + 1 == self.statements.len() && self.result != VOID;
-        let shape = if is_result { Some(self.shape(&mut analyzer, &mut query)?) } else { None };
-        let analysis = frame.report(analyzer.compile(query))?;
+        let is_result = index + 1 == self.analysed_statements.len() && self.result_type != VOID;
+        let shape = if is_result { Some(self.cast_to_result_shape(&mut analyzer, &mut query)?) } else { None };
+        let analysis = frame.send_analysis_notices(analyzer.compile(query))?;
 
         // A literal such as `'today'` has just become a constant, which is valid only for the client's current
         // statement.
-        if self.function.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
+        if self.definition.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
             self.time_literal_read_at.set(Some(frame.runtime().statement_start()));
         }
         Ok((analysis, shape))
     }
 
     /// Returns the body's statement at `index`, which is analysed on first use.
-    fn prepared(&self, frame: &CallFrame<'_>, index: usize) -> Result<Rc<BodyStatement>> {
-        if let Some(statement) = self.statements[index].get() {
+    fn get_or_prepare_statement(&self, frame: &CallFrame<'_>, index: usize) -> Result<Rc<BodyStatement>> {
+        if let Some(statement) = self.analysed_statements[index].get() {
             return Ok(Rc::clone(statement));
         }
 
-        let (analysis, shape) = self.analyze(frame, index)?;
+        let (analysis, shape) = self.analyze_statement(frame, index)?;
         let parts = analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.runtime()));
-        let statement = Rc::new(BodyStatement { parts: parts.collect::<Result<_>>()?, main: analysis.main, shape });
-        Ok(Rc::clone(self.statements[index].get_or_init(|| statement)))
+        let statement = Rc::new(BodyStatement {
+            rewritten_statements: parts.collect::<Result<_>>()?,
+            main_statement_index: analysis.main,
+            result_shape: shape,
+        });
+        Ok(Rc::clone(self.analysed_statements[index].get_or_init(|| statement)))
     }
 
     /// Runs a utility statement, whose query may read the arguments.
     fn run_utility(&self, frame: &CallFrame<'_>, parsed: &ParsedStatement, arguments: &[Value]) -> Result<()> {
         let text = utility::inline_parameter_values(frame, parsed, |mut analyzer, node| {
-            Ok((analyzer.function_statement(self.call(), node)?, arguments.to_vec()))
+            Ok((analyzer.function_statement(self.as_function_call(), node)?, arguments.to_vec()))
         })?;
         frame.run_utility(&text).map(drop)
     }
 
     /// Adds the CONTEXT line to an error in a statement, or makes the body its query if it has a position there.
     fn add_error_context(&self, error: Error, stage: &str) -> Error {
-        let error = match self.function.sql_body {
-            None => super::plpgsql::syntax::with_internal_query(error, &self.function.source),
+        let error = match self.definition.sql_body {
+            None => super::plpgsql::syntax::with_internal_query(error, &self.definition.source),
             Some(_) => error.with_position(None),
         };
-        error.with_context(format!("SQL function \"{}\" {stage}", self.function.name))
+        error.with_context(format!("SQL function \"{}\" {stage}", self.definition.name))
     }
 }
 
 /// Returns the query of a function whose body is one query without locks and without a literal such as `'today'`.
 pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Option<Query> {
-    let function = SqlFunction::cached(frame, call).ok().filter(|function| function.statements.len() == 1)?;
-    if !matches!(function.node(0).ok()?, Node::SelectStmt(_) | Node::ReturnStmt(_)) {
+    let function =
+        SqlFunction::get_or_parse(frame, call).ok().filter(|function| function.analysed_statements.len() == 1)?;
+    if !matches!(function.statement_parse_tree(0).ok()?, Node::SelectStmt(_) | Node::ReturnStmt(_)) {
         return None;
     }
 
-    let statement = function.analyze(frame, 0).ok()?.0.into_single().ok()?;
+    let statement = function.analyze_statement(frame, 0).ok()?.0.into_single().ok()?;
     // Inlining would lose a privilege error, a write or a row lock, and would freeze a time literal in the caller's
     // plan.
     let is_plain = statement.privilege_error.is_none()
@@ -288,16 +304,16 @@ pub(super) fn start(
         let error = super::plpgsql::syntax::with_internal_query(error, &call.function.source);
         error.with_context(format!("SQL function \"{}\" during startup", call.function.name))
     };
-    let function = SqlFunction::cached(frame, call).map_err(at_startup)?;
+    let function = SqlFunction::get_or_parse(frame, call).map_err(at_startup)?;
 
-    let count = function.statements.len();
-    let generation = frame.generation();
+    let count = function.analysed_statements.len();
+    let generation = frame.catalog_view_generation();
     let is_query =
         |index: usize| function.parsed_statements.get(index).is_none_or(|parsed| parsed.kind() == Kind::Rows);
 
     // Without a final query there is nothing to return. The analyser has the error for that.
     if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
-        let view = frame.view();
+        let view = frame.catalog_view();
         let session = frame.session_snapshot();
         frame.analyzer(&view, &session).cast_result(call, None).map_err(at_startup)?;
     }
@@ -318,34 +334,38 @@ pub(super) fn start(
 
         // Analyse the statement and lock its tables, again if the catalog changes during the wait for the locks.
         let statement = loop {
-            let is_current = frame.generation() == generation;
-            let form = if is_current { Rc::clone(&function) } else { SqlFunction::cached(frame, call)? };
-            let statement = form.prepared(frame, index).map_err(|error| function.add_error_context(error, &stage()))?;
-            for command in statement.parts.iter().filter_map(|part| part.writing_command) {
+            let is_current = frame.catalog_view_generation() == generation;
+            let form = if is_current { Rc::clone(&function) } else { SqlFunction::get_or_parse(frame, call)? };
+            let statement = form
+                .get_or_prepare_statement(frame, index)
+                .map_err(|error| function.add_error_context(error, &stage()))?;
+            for command in statement.rewritten_statements.iter().filter_map(|part| part.writing_command) {
                 frame.runtime().call_scope().check_writes(command).map_err(at_startup)?;
             }
-            if try_lock_all(frame, &statement.parts).map_err(in_statement)? {
+            if try_lock_all_tables(frame, &statement.rewritten_statements).map_err(in_statement)? {
                 break statement;
             }
         };
 
         // Only the main part of the last statement gives the result. The rows of all others are dropped.
-        for (part_index, part) in statement.parts.iter().enumerate() {
-            let Some(shape) = statement.shape.as_ref().filter(|_| statement.main == Some(part_index)) else {
-                frame.run_into(part, arguments, None, &mut |_| Ok(())).map_err(in_statement)?;
+        for (part_index, part) in statement.rewritten_statements.iter().enumerate() {
+            let Some(shape) =
+                statement.result_shape.as_ref().filter(|_| statement.main_statement_index == Some(part_index))
+            else {
+                frame.run_into_sink(part, arguments, None, &mut |_| Ok(())).map_err(in_statement)?;
                 continue;
             };
 
             let query = part.nested.statement.query();
             let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
-            if is_lazy && !writes && part.expressions.is_none() && statement.parts.len() == 1 {
+            if is_lazy && !writes && part.expressions.is_none() && statement.rewritten_statements.len() == 1 {
                 let query = frame.session()?.start(&part.nested, arguments, frame.runtime().call_scope());
                 let context_line = format!("SQL function \"{}\" {}", call.function.name, stage());
                 result.suspended_query = Some((query.map_err(in_statement)?, context_line));
-                frame.refresh()?;
+                frame.refresh_catalog_view()?;
             } else {
                 let limit = (!call.function.returns_set).then_some(1);
-                result.rows = frame.run(part, arguments, limit).map_err(in_statement)?.into_iter();
+                result.rows = frame.run_and_collect(part, arguments, limit).map_err(in_statement)?.into_iter();
             }
             result.shape = shape.clone();
         }
@@ -354,9 +374,9 @@ pub(super) fn start(
 }
 
 /// Takes the table locks of `parts`. Returns `false` if the catalog has changed, so that they must be analysed again.
-fn try_lock_all(frame: &CallFrame<'_>, parts: &[Rc<PreparedStatement>]) -> Result<bool> {
+fn try_lock_all_tables(frame: &CallFrame<'_>, parts: &[Rc<PreparedStatement>]) -> Result<bool> {
     for part in parts {
-        if !frame.try_lock(part)? {
+        if !frame.try_lock_tables(part)? {
             return Ok(false);
         }
     }

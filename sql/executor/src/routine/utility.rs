@@ -19,12 +19,12 @@ use pg::{
 use super::frame::CallFrame;
 
 /// Parses a text that holds one statement.
-pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
+pub(super) fn parse_single_statement(text: &str) -> Result<ParsedStatement> {
     pg::parse(text)?.pop().ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at end of input"))
 }
 
 /// Returns the query within a utility statement, and its byte range in the statement's source.
-fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(ParsedStatement, Range<usize>)>> {
+fn query_within_utility(parsed: &ParsedStatement, database: &str) -> Result<Option<(ParsedStatement, Range<usize>)>> {
     let (source, statement_range) = parsed.source();
     let start = statement_range.start;
     let text = &source[statement_range];
@@ -48,9 +48,9 @@ fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(Parse
 
     let offset = start + source[start..].chars().take(characters).map(char::len_utf8).sum::<usize>();
     // The inner statement may be a utility statement again, as in EXPLAIN CREATE TABLE AS.
-    let query_and_range = match parse_one(&inner)? {
+    let query_and_range = match parse_single_statement(&inner)? {
         query if query.kind() == Kind::Rows => Some((query, 0..inner.len())),
-        utility => inner_query(&utility, database)?,
+        utility => query_within_utility(&utility, database)?,
     };
     Ok(query_and_range.map(|(query, range)| (query, offset + range.start..offset + range.end)))
 }
@@ -62,9 +62,11 @@ pub(super) fn inline_parameter_values(
     outer: &ParsedStatement,
     analyze: impl FnOnce(Analyzer<'_>, &Node) -> Result<(Query, Vec<Value>)>,
 ) -> Result<String> {
-    let view = frame.view();
+    let view = frame.catalog_view();
     let session = frame.session_snapshot();
-    let Some((parsed, range)) = inner_query(outer, &session.database)? else { return Ok(outer.text().to_owned()) };
+    let Some((parsed, range)) = query_within_utility(outer, &session.database)? else {
+        return Ok(outer.text().to_owned());
+    };
 
     // An error's position refers to the inner query, so it is shifted into the outer statement.
     let (mut query, values) = analyze(frame.analyzer(&view, &session), parsed.node()).map_err(|error| {

@@ -14,63 +14,63 @@ use crate::{
 };
 
 pub(super) struct GroupTable {
-    keys: Vec<SortKey>,
-    group_indexes: KeyTable,
+    grouping_keys: Vec<SortKey>,
+    group_index_by_key: KeyTable,
     groups: GroupStates,
-    reservation: Reservation,
+    memory_reservation: Reservation,
     /// The rows whose groups did not fit in memory, sorted by key. `None` until the table is full.
-    overflow: Option<Sorter>,
+    spilled_rows: Option<Sorter>,
     /// The number of groups that have already been returned.
-    position: usize,
-    key: Vec<u8>,
-    record: Vec<u8>,
-    /// Whether `key` and `record` hold the first row of the next group from `overflow`.
+    returned_group_count: usize,
+    key_buffer: Vec<u8>,
+    row_buffer: Vec<u8>,
+    /// Whether `key_buffer` and `row_buffer` hold the first row of the next group from `spilled_rows`.
     has_spilled_row: bool,
-    incomparable: IncomparableKeys,
+    comparability_check: IncomparableKeys,
 }
 
 impl GroupTable {
     pub fn new(keys: Vec<SortKey>, spill: &SpillSpace) -> Self {
         GroupTable {
-            keys,
-            group_indexes: KeyTable::default(),
+            grouping_keys: keys,
+            group_index_by_key: KeyTable::default(),
             groups: GroupStates::default(),
-            reservation: spill.reservation(),
-            overflow: None,
-            position: 0,
-            key: Vec::new(),
-            record: Vec::new(),
+            memory_reservation: spill.reservation(),
+            spilled_rows: None,
+            returned_group_count: 0,
+            key_buffer: Vec::new(),
+            row_buffer: Vec::new(),
             has_spilled_row: false,
-            incomparable: IncomparableKeys::default(),
+            comparability_check: IncomparableKeys::default(),
         }
     }
 
     /// Adds the current input row to its group, or spills the row if its group is new and the table is full.
     #[inline]
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
-        execution.encode_group(&self.keys, &mut self.key)?;
+        execution.encode_group(&self.grouping_keys, &mut self.key_buffer)?;
         // Encoded keys always compare, so PostgreSQL's errors for records that cannot be compared need a check of their
         // own.
-        self.incomparable.check_current(&self.keys, execution)?;
+        self.comparability_check.check_current(&self.grouping_keys, execution)?;
 
         // A full table still serves the groups that it has, but takes no new ones.
-        if let Some(overflow) = &mut self.overflow {
-            if let Some(group) = self.group_indexes.find(&self.key) {
+        if let Some(overflow) = &mut self.spilled_rows {
+            if let Some(group) = self.group_index_by_key.find(&self.key_buffer) {
                 return self.groups.advance(group, node, row, execution);
             }
-            self.record.clear();
-            row.serialize(node, execution, &mut self.record)?;
-            return overflow.push(&self.key, |bytes| bytes.extend_from_slice(&self.record));
+            self.row_buffer.clear();
+            row.serialize(node, execution, &mut self.row_buffer)?;
+            return overflow.push(&self.key_buffer, |bytes| bytes.extend_from_slice(&self.row_buffer));
         }
 
-        let (group, is_new) = self.group_indexes.insert(&self.key);
+        let (group, is_new) = self.group_index_by_key.insert(&self.key_buffer);
         if is_new {
             self.groups.push(node, row, execution)?;
         }
 
         // Reserve before the aggregates advance, because a user's transition function checks the statement's memory.
-        if !self.reservation.try_resize(self.group_indexes.bytes() + self.groups.bytes()) {
-            self.overflow = Some(Sorter::new(&execution.state.spill, None));
+        if !self.memory_reservation.try_resize(self.group_index_by_key.bytes() + self.groups.bytes()) {
+            self.spilled_rows = Some(Sorter::new(&execution.state.spill, None));
             self.groups.is_full = true;
             execution.record(node.header, |metrics| metrics.has_spilled = true);
         }
@@ -85,13 +85,13 @@ impl GroupTable {
         execution: &mut Execution,
     ) -> SqlResult<Option<(&mut GroupStates, usize)>> {
         // The empty grouping set has one group even if there was no input.
-        if self.keys.is_empty() && self.groups.count == 0 {
+        if self.grouping_keys.is_empty() && self.groups.count == 0 {
             execution.set_null(&node.input.output);
             self.groups.push(node, row, execution)?;
         }
 
         // Once the groups in memory are returned, the spilled ones follow, one at a time.
-        if self.position == self.groups.count {
+        if self.returned_group_count == self.groups.count {
             if !self.has_spilled_row {
                 self.read_spilled_row()?;
             }
@@ -101,11 +101,11 @@ impl GroupTable {
             self.aggregate_next_spilled_group(node, row, execution)?;
         }
 
-        self.position += 1;
-        Ok(Some((&mut self.groups, self.position - 1)))
+        self.returned_group_count += 1;
+        Ok(Some((&mut self.groups, self.returned_group_count - 1)))
     }
 
-    /// Clears the table, and aggregates the next group from the rows that were spilled to `overflow`.
+    /// Clears the table, and aggregates the next group from `spilled_rows`.
     fn aggregate_next_spilled_group(
         &mut self,
         node: NodeRef<Aggregate>,
@@ -114,17 +114,17 @@ impl GroupTable {
     ) -> SqlResult<()> {
         // The first spilled group frees the memory of the full table.
         if self.groups.is_full {
-            self.group_indexes = KeyTable::default();
+            self.group_index_by_key = KeyTable::default();
             self.groups = GroupStates::default();
-            self.reservation.try_resize(0);
+            self.memory_reservation.try_resize(0);
         }
         self.groups.clear();
-        self.position = 0;
+        self.returned_group_count = 0;
 
         // The spilled rows are sorted by key, so a group's rows are adjacent. Only that group is in memory, at index 0.
         loop {
             execution.tick()?;
-            row.deserialize(node, execution, &self.record)?;
+            row.deserialize(node, execution, &self.row_buffer)?;
             if self.groups.count == 0 {
                 self.groups.push(node, row, execution)?;
             }
@@ -137,17 +137,18 @@ impl GroupTable {
         }
     }
 
-    /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
+    /// Reads the next row from `spilled_rows`. Returns `true` if there is one and it has the same key as the previous
+    /// row.
     fn read_spilled_row(&mut self) -> SqlResult<bool> {
-        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::read)? else {
-            self.overflow = None;
+        let Some((key, record)) = self.spilled_rows.as_mut().map_or(Ok(None), Sorter::read)? else {
+            self.spilled_rows = None;
             self.has_spilled_row = false;
             return Ok(false);
         };
 
-        let is_same_group = key == self.key;
-        key.clone_into(&mut self.key);
-        record.clone_into(&mut self.record);
+        let is_same_group = key == self.key_buffer;
+        key.clone_into(&mut self.key_buffer);
+        record.clone_into(&mut self.row_buffer);
         self.has_spilled_row = true;
         Ok(is_same_group)
     }

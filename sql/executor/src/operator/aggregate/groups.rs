@@ -25,11 +25,11 @@ const ACCUMULATOR_HEAP_BYTES: usize = 96;
 /// The parts of the current input row that aggregation needs: the aggregates' arguments, and the columns to output.
 pub(super) struct InputRow {
     /// The input columns whose values each group saves from its first row.
-    columns: Vec<ColumnId>,
+    saved_columns: Vec<ColumnId>,
     /// The evaluated arguments of each aggregate call.
-    inputs: Vec<AggregateInput>,
+    call_arguments: Vec<AggregateInput>,
     /// The result of [`AggregateCall::shared_states`]. The later call of each pair gets no inputs.
-    shared_states: Vec<(usize, usize)>,
+    state_sharing_calls: Vec<(usize, usize)>,
 }
 
 impl InputRow {
@@ -43,18 +43,21 @@ impl InputRow {
 
         let is_kept = |column: &ColumnId| keeps_all_columns || node.header.output.contains(column);
         Ok(InputRow {
-            columns: node.input.output.iter().copied().filter(is_kept).collect(),
-            inputs: node.calls.iter().map(|_| AggregateInput::default()).collect(),
-            shared_states: AggregateCall::shared_states(node.calls.iter().map(|(_, call)| call), execution.runtime)?,
+            saved_columns: node.input.output.iter().copied().filter(is_kept).collect(),
+            call_arguments: node.calls.iter().map(|_| AggregateInput::default()).collect(),
+            state_sharing_calls: AggregateCall::shared_states(
+                node.calls.iter().map(|(_, call)| call),
+                execution.runtime,
+            )?,
         })
     }
 
     /// Evaluates the arguments of each aggregate call for the current input row.
     #[inline]
     pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
-        for (call_index, ((_, call), input)) in node.calls.iter().zip(&mut self.inputs).enumerate() {
+        for (call_index, ((_, call), input)) in node.calls.iter().zip(&mut self.call_arguments).enumerate() {
             // A call that shares an earlier call's state gets a copy of that at the end, and needs no inputs.
-            if self.shared_states.iter().all(|(_, sharer)| *sharer != call_index) {
+            if self.state_sharing_calls.iter().all(|(_, sharer)| *sharer != call_index) {
                 call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
             }
         }
@@ -63,10 +66,10 @@ impl InputRow {
 
     /// Appends the evaluated arguments and the saved columns to `bytes`, to spill the row.
     pub fn serialize(&self, node: NodeRef<Aggregate>, execution: &Execution, bytes: &mut Vec<u8>) -> SqlResult<()> {
-        for ((_, call), input) in node.calls.iter().zip(&self.inputs) {
+        for ((_, call), input) in node.calls.iter().zip(&self.call_arguments) {
             call.function(execution.runtime)?.serialize(input, &execution.state.registers, bytes);
         }
-        execution.serialize(&self.columns, bytes);
+        execution.serialize(&self.saved_columns, bytes);
         Ok(())
     }
 
@@ -77,10 +80,10 @@ impl InputRow {
         execution: &mut Execution,
         mut bytes: &[u8],
     ) -> SqlResult<()> {
-        for ((_, call), input) in node.calls.iter().zip(&mut self.inputs) {
+        for ((_, call), input) in node.calls.iter().zip(&mut self.call_arguments) {
             input.deserialize(call.function(execution.runtime)?, &mut bytes)?;
         }
-        execution.deserialize(&self.columns, bytes)
+        execution.deserialize(&self.saved_columns, bytes)
     }
 }
 
@@ -88,7 +91,7 @@ impl InputRow {
 struct AggregateSlot {
     accumulator: Accumulator,
     /// The number of this group's input values that are buffered in the aggregate call's sorter, not accumulated yet.
-    buffered_inputs: u64,
+    buffered_input_count: u64,
 }
 
 /// The states of the groups that are in memory, which are numbered from 0.
@@ -96,51 +99,51 @@ struct AggregateSlot {
 pub(super) struct GroupStates {
     pub count: usize,
     /// Whether the hash table has run out of memory. The inputs of aggregates with a growing state, such as
-    /// `array_agg`, are then buffered in `sorters` instead of being accumulated.
+    /// `array_agg`, are then buffered in `input_sorters` instead of being accumulated.
     pub is_full: bool,
-    /// The first input row of each group (only the columns `InputRow::columns`), flattened into one vector in group
-    /// order.
+    /// The first input row of each group (only the columns `InputRow::saved_columns`), flattened into one vector in
+    /// group order.
     first_rows: Vec<Value>,
     /// One slot for each aggregate call of each group, in group order.
-    slots: Vec<AggregateSlot>,
+    aggregate_slots: Vec<AggregateSlot>,
     /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
-    sorters: Vec<Option<Sorter>>,
+    input_sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
-    key: Vec<u8>,
-    incomparable: IncomparableKeys,
+    sort_key_buffer: Vec<u8>,
+    comparability_check: IncomparableKeys,
 }
 
 impl GroupStates {
     pub fn clear(&mut self) {
-        self.incomparable = IncomparableKeys::default();
+        self.comparability_check = IncomparableKeys::default();
         self.first_rows.clear();
-        self.slots.clear();
-        self.sorters.clear();
+        self.aggregate_slots.clear();
+        self.input_sorters.clear();
         self.count = 0;
         self.heap_bytes = 0;
         self.is_full = false;
     }
 
-    /// Returns the estimated memory of the groups in bytes, excluding `sorters`.
+    /// Returns the estimated memory of the groups in bytes, excluding `input_sorters`.
     pub fn bytes(&self) -> usize {
         self.heap_bytes
             + self.first_rows.capacity() * size_of::<Value>()
-            + self.slots.capacity() * size_of::<AggregateSlot>()
+            + self.aggregate_slots.capacity() * size_of::<AggregateSlot>()
     }
 
     /// Starts the next group, with the current row as its first.
     pub fn push(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &Execution) -> SqlResult<()> {
         self.count += 1;
-        self.heap_bytes +=
-            node.calls.len() * ACCUMULATOR_HEAP_BYTES + execution.values(&row.columns).map(value_bytes).sum::<usize>();
-        self.first_rows.extend(execution.values(&row.columns).cloned());
+        self.heap_bytes += node.calls.len() * ACCUMULATOR_HEAP_BYTES
+            + execution.values(&row.saved_columns).map(value_bytes).sum::<usize>();
+        self.first_rows.extend(execution.values(&row.saved_columns).cloned());
 
-        for ((_, call), input) in node.calls.iter().zip(&row.inputs) {
+        for ((_, call), input) in node.calls.iter().zip(&row.call_arguments) {
             let function = call.function(execution.runtime)?;
             // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
             // one.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
-            self.slots.push(AggregateSlot { accumulator: function.start(), buffered_inputs: 0 });
+            self.aggregate_slots.push(AggregateSlot { accumulator: function.start(), buffered_input_count: 0 });
         }
         Ok(())
     }
@@ -156,10 +159,10 @@ impl GroupStates {
     ) -> SqlResult<()> {
         let runtime = execution.runtime;
         let registers = &execution.state.registers;
-        for (call_index, ((_, call), input)) in node.calls.iter().zip(&row.inputs).enumerate() {
+        for (call_index, ((_, call), input)) in node.calls.iter().zip(&row.call_arguments).enumerate() {
             let function = call.function(runtime)?;
             let slot_index = group * node.calls.len() + call_index;
-            let slot = &mut self.slots[slot_index];
+            let slot = &mut self.aggregate_slots[slot_index];
             let Some(values) = function.values(input, registers) else { continue };
 
             // Inputs wait in a sorter if the call needs them in order, or if its state grows with each input (as in
@@ -175,25 +178,26 @@ impl GroupStates {
             }
 
             // All groups share the call's sorter. The key begins with the group, so `finish` reads them in order.
-            slot.buffered_inputs += 1;
-            self.key.clear();
-            self.key.extend_from_slice(&(group as u32).to_be_bytes());
+            slot.buffered_input_count += 1;
+            self.sort_key_buffer.clear();
+            self.sort_key_buffer.extend_from_slice(&(group as u32).to_be_bytes());
             for (argument, order) in &function.sort_keys {
-                order.encode(&values[*argument], runtime, &mut self.key)?;
+                order.encode(&values[*argument], runtime, &mut self.sort_key_buffer)?;
             }
             let keys = function.sort_keys.iter().map(|(argument, order)| (order, &values[*argument]));
-            self.incomparable.check(slot_index, keys, execution)?;
+            self.comparability_check.check(slot_index, keys, execution)?;
 
-            self.sorters.resize_with(node.calls.len(), || None);
-            let sorter = self.sorters[call_index].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
-            sorter.push(&self.key, |bytes| function.serialize(input, registers, bytes))?;
+            self.input_sorters.resize_with(node.calls.len(), || None);
+            let sorter =
+                self.input_sorters[call_index].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
+            sorter.push(&self.sort_key_buffer, |bytes| function.serialize(input, registers, bytes))?;
         }
         Ok(())
     }
 
     /// Swaps the values in the input registers (value slots) with the saved first row of `group`.
     pub fn swap_first_row(&mut self, group: usize, row: &InputRow, execution: &mut Execution) {
-        for (column, value) in row.columns.iter().zip(&mut self.first_rows[group * row.columns.len()..]) {
+        for (column, value) in row.saved_columns.iter().zip(&mut self.first_rows[group * row.saved_columns.len()..]) {
             std::mem::swap(&mut execution.state.registers[column.index()], value);
         }
     }
@@ -210,13 +214,13 @@ impl GroupStates {
         let runtime = execution.runtime;
         for (call_index, (column, call)) in node.calls.iter().enumerate() {
             let slot_index = group * node.calls.len() + call_index;
-            let (slots, later_slots) = self.slots.split_at_mut(slot_index + 1);
+            let (slots, later_slots) = self.aggregate_slots.split_at_mut(slot_index + 1);
             let function = call.function(runtime)?;
-            let AggregateSlot { accumulator, buffered_inputs } = &mut slots[slot_index];
+            let AggregateSlot { accumulator, buffered_input_count: buffered_inputs } = &mut slots[slot_index];
             function.begin_sorted(accumulator, *buffered_inputs, execution).map_err(|error| execution.error(error))?;
 
             // Accumulate the buffered inputs, which are next in the sorter. DISTINCT skips those with equal keys.
-            if let Some(Some(sorter)) = self.sorters.get_mut(call_index) {
+            if let Some(Some(sorter)) = self.input_sorters.get_mut(call_index) {
                 execution.record(node.header, |metrics| metrics.has_spilled |= sorter.has_spilled());
                 let mut last_key = None;
                 let mut input = AggregateInput::default();
@@ -231,7 +235,7 @@ impl GroupStates {
             }
 
             // Calls that share this state got no inputs. They copy it before the final function runs.
-            for (_, sharer) in row.shared_states.iter().filter(|(owner, _)| *owner == call_index) {
+            for (_, sharer) in row.state_sharing_calls.iter().filter(|(owner, _)| *owner == call_index) {
                 later_slots[sharer - call_index - 1].accumulator.copy_state(accumulator);
             }
 

@@ -18,57 +18,57 @@ use groups::{GroupStates, InputRow};
 #[derive(Default)]
 pub(super) struct AggregateState {
     input: Input,
-    row: Option<InputRow>,
+    input_row: Option<InputRow>,
     /// The current group, when the input is sorted.
-    group: GroupStates,
-    key: Vec<u8>,
-    last_key: Option<Vec<u8>>,
+    current_group: GroupStates,
+    group_key_buffer: Vec<u8>,
+    previous_group_key: Option<Vec<u8>>,
     /// For sorted input: whether another group follows. Its first row has then already been read, and is parked in
-    /// `group` while the previous group is output.
+    /// `current_group` while the previous group is output.
     has_next_group: bool,
     is_started: bool,
     /// The hash tables whose groups are not all returned yet, each with the index of its grouping set. The next one to
     /// read is last.
-    tables: Vec<(usize, GroupTable)>,
+    hash_tables: Vec<(usize, GroupTable)>,
 }
 
 impl Operator for AggregateState {
     type Node = Aggregate;
 
     fn rescan(&mut self, node: NodeRef<Aggregate>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.last_key = None;
+        self.previous_group_key = None;
         self.has_next_group = false;
         self.is_started = false;
-        self.tables.clear();
-        self.input.rescan(input_demand(node, demand));
+        self.hash_tables.clear();
+        self.input.rescan(input_rows_needed(node, demand));
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
         // The row buffer is taken out of `self` during the call, so that both can be borrowed.
-        let mut row = match self.row.take() {
+        let mut row = match self.input_row.take() {
             Some(row) => row,
             None => InputRow::new(node, execution)?,
         };
 
         let has_group = if node.grouping_sets.is_none() && (node.is_sorted || node.keys.is_empty()) {
-            self.next_sorted(node, &mut row, execution)
+            self.next_sorted_group(node, &mut row, execution)
         } else {
-            self.next_hashed(node, &mut row, execution)
+            self.next_hashed_group(node, &mut row, execution)
         };
 
-        self.row = Some(row);
+        self.input_row = Some(row);
         self.is_started = true;
         has_group
     }
 
     fn prefetch(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution, demand: Demand) {
-        self.input.prefetch(&node.input, execution, input_demand(node, demand));
+        self.input.prefetch(&node.input, execution, input_rows_needed(node, demand));
     }
 }
 
 /// Estimates the input rows needed for `demand` groups. Only sorted grouping can stop before the input's end.
-fn input_demand(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
+fn input_rows_needed(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
     let rows_per_group = (node.input.estimate.rows / node.header.estimate.rows.max(1.0)).max(1.0);
     match demand.rows() {
         Some(groups) if node.is_sorted && !node.keys.is_empty() => {
@@ -80,7 +80,7 @@ fn input_demand(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
 
 impl AggregateState {
     /// Outputs the next group of an input whose groups are contiguous. Returns `false` at the end.
-    fn next_sorted(
+    fn next_sorted_group(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
@@ -90,7 +90,7 @@ impl AggregateState {
         if !self.is_started {
             self.has_next_group = self.input.next(&node.input, execution)?;
         } else if self.has_next_group {
-            self.group.swap_first_row(0, row, execution);
+            self.current_group.swap_first_row(0, row, execution);
         }
 
         // Without GROUP BY there is one group even if the input is empty.
@@ -104,11 +104,11 @@ impl AggregateState {
         }
 
         // Only one group is in memory, at index 0. Feed it rows until the key changes.
-        self.group.clear();
-        self.group.push(node, row, execution)?;
+        self.current_group.clear();
+        self.current_group.push(node, row, execution)?;
         while self.has_next_group {
             row.evaluate(node, execution)?;
-            self.group.advance(0, node, row, execution)?;
+            self.current_group.advance(0, node, row, execution)?;
             self.has_next_group = self.input.next(&node.input, execution)?;
             if self.has_next_group && self.starts_new_group(node, execution)? {
                 break;
@@ -116,8 +116,8 @@ impl AggregateState {
         }
 
         // The output needs this group's first row. The swap also parks the next group's, which is in the registers.
-        self.group.swap_first_row(0, row, execution);
-        self.group.finish(0, node, row, execution).map(|()| true)
+        self.current_group.swap_first_row(0, row, execution);
+        self.current_group.finish(0, node, row, execution).map(|()| true)
     }
 
     /// Returns whether the current row's group key differs from the previous row's, and remembers it.
@@ -126,30 +126,30 @@ impl AggregateState {
         if node.keys.is_empty() {
             return Ok(false);
         }
-        execution.encode_group(&node.keys, &mut self.key)?;
-        Ok(starts_group(&mut self.last_key, &self.key))
+        execution.encode_group(&node.keys, &mut self.group_key_buffer)?;
+        Ok(starts_group(&mut self.previous_group_key, &self.group_key_buffer))
     }
 
     /// Outputs the next group from the hash tables, which the first call fills. Returns `false` at the end.
-    fn next_hashed(
+    fn next_hashed_group(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
         if !self.is_started {
-            self.fill_tables(node, row, execution)?;
+            self.fill_hash_tables(node, row, execution)?;
         }
 
-        while let Some((set, table)) = self.tables.last_mut() {
+        while let Some((set, table)) = self.hash_tables.last_mut() {
             let Some((groups, group)) = table.next(node, row, execution)? else {
-                self.tables.pop();
+                self.hash_tables.pop();
                 continue;
             };
 
             groups.swap_first_row(group, row, execution);
             if let Some(sets) = &node.grouping_sets {
-                prepare_grouping_set(node, sets, *set, execution);
+                set_grouping_set_columns(node, sets, *set, execution);
             }
             return groups.finish(group, node, row, execution).map(|()| true);
         }
@@ -157,7 +157,7 @@ impl AggregateState {
     }
 
     /// Reads the whole input into one hash table for each grouping set.
-    fn fill_tables(
+    fn fill_hash_tables(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
@@ -169,12 +169,12 @@ impl AggregateState {
             None => vec![node.keys.clone()],
         };
         // The tables are consumed from the end, so they are stored in reverse order.
-        self.tables =
+        self.hash_tables =
             sets.into_iter().map(|keys| GroupTable::new(keys, &execution.state.spill)).enumerate().rev().collect();
 
         while self.input.next(&node.input, execution)? {
             row.evaluate(node, execution)?;
-            for (_, table) in &mut self.tables {
+            for (_, table) in &mut self.hash_tables {
                 table.add(node, row, execution)?;
             }
         }
@@ -184,7 +184,7 @@ impl AggregateState {
 
 /// Prepares an output row of the grouping set `number`: sets the group keys outside that set to NULL, and computes the
 /// results of the `GROUPING(…)` calls.
-fn prepare_grouping_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
+fn set_grouping_set_columns(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
     let set = &sets.sets[number];
     for key in node.keys.iter().filter(|key| set.iter().all(|index| node.keys[*index].column != key.column)) {
         execution.set(key.column, Value::Null);

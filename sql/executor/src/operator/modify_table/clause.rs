@@ -30,7 +30,11 @@ pub(super) enum WrittenRow<'a> {
 }
 
 /// Converts the columns of `row` at `positions` to values, in that order.
-fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> SqlResult<Vec<Value>> {
+fn column_values_at(
+    table: &TableDescriptor,
+    row: &[Datum],
+    positions: impl Iterator<Item = usize>,
+) -> SqlResult<Vec<Value>> {
     let mut values = Vec::with_capacity(row.len());
     for position in positions {
         values.push(values::value(&row[position], table.columns[position].column_type)?);
@@ -40,7 +44,7 @@ fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<It
 
 /// Returns a row's values in the column order of the statement's target table. A partition may have another order.
 pub(super) fn target_table_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
-    values_at(table.table(), row, table.positions.iter().copied())
+    column_values_at(table.table(), row, table.positions.iter().copied())
 }
 
 /// Replaces the visible columns of a row.
@@ -52,31 +56,32 @@ pub(super) fn set_visible_columns(table: &TableDescriptor, values: Vec<Value>, r
 }
 
 /// Returns the `ctid` of the version of `row` that has this stored value.
-fn ctid(table: &ResultTable, row: &[Datum], value: &[u8]) -> SqlResult<Value> {
+fn ctid_of_version(table: &ResultTable, row: &[Datum], value: &[u8]) -> SqlResult<Value> {
     let codec = &table.target.codec;
     Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, value)?.value())
 }
 
 impl<'a> ModifyTableCall<'a, '_> {
     /// Returns OLD and NEW for the row triggers `triggers`, with `xmin` and `ctid` if one of them reads those.
-    fn trigger_rows(
+    fn old_and_new_for_triggers(
         &self,
         table: &ResultTable,
         triggers: &[Trigger],
         rows: [Option<&[Datum]>; 2],
     ) -> SqlResult<TriggerRows> {
         let descriptor = table.table();
-        let visible = |row: &[Datum]| values_at(descriptor, row, descriptor.visible().map(|(position, _)| position));
+        let visible =
+            |row: &[Datum]| column_values_at(descriptor, row, descriptor.visible().map(|(position, _)| position));
         let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
 
         // `xmin` and `ctid` follow the row's columns, and are computed only if a trigger reads them.
         let Some(trigger) = triggers.iter().find(|trigger| trigger.reads_versions()) else { return Ok(values) };
         let version = |row: &[Datum], stored: &[u8]| -> SqlResult<[Value; 2]> {
-            Ok([Xmin::of_row(stored)?.value(), ctid(table, row, stored)?])
+            Ok([Xmin::of_row(stored)?.value(), ctid_of_version(table, row, stored)?])
         };
 
         if let (Some(row), Some(values)) = (rows[0], &mut values[0]) {
-            values.extend(version(row, self.old_value())?);
+            values.extend(version(row, self.old_stored_value())?);
         }
         // The new version has an `xmin` and a `ctid` only once it is written, so only AFTER triggers get them.
         if let (Some(row), Some(values), Timing::AfterRow) = (rows[1], &mut values[1], trigger.timing()) {
@@ -86,7 +91,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Fires the BEFORE ROW triggers, which may change `new`. Returns `false` if a trigger has skipped the row.
-    pub(super) fn fire_before(
+    pub(super) fn fire_before_row_triggers(
         &self,
         table: &ResultTable,
         operation: Operation,
@@ -110,7 +115,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
         let group_size = if is_routed { 1 } else { triggers.len() };
         for group in triggers.chunks(group_size) {
-            let rows = self.trigger_rows(table, group, [old, new.as_deref()])?;
+            let rows = self.old_and_new_for_triggers(table, group, [old, new.as_deref()])?;
             // `replica` is true under `session_replication_role = replica`, which decides which triggers are enabled.
             let runtime = self.execution.runtime;
             let Some(values) = trigger::fire_for_row(group, rows, self.session.constraints.replica, runtime)? else {
@@ -132,7 +137,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     ///
     /// `is_move` marks the delete and the insert that make up a cross-partition UPDATE. For such a delete, the caller
     /// must queue the constraint checks itself.
-    pub(super) fn queue_events(
+    pub(super) fn queue_after_row_events(
         &mut self,
         table: &ResultTable,
         operation: Operation,
@@ -158,20 +163,21 @@ impl<'a> ModifyTableCall<'a, '_> {
         let triggers = &table.triggers(operation).after;
         let (before_constraints, after_constraints) =
             triggers.split_at(triggers.partition_point(|trigger| trigger.name() < FOREIGN_KEY_TRIGGER_PREFIX));
-        let mut values = if triggers.is_empty() { [None, None] } else { self.trigger_rows(table, triggers, rows)? };
+        let mut values =
+            if triggers.is_empty() { [None, None] } else { self.old_and_new_for_triggers(table, triggers, rows)? };
 
-        self.queue_triggers(before_constraints, operation, &mut values)?;
+        self.queue_after_triggers(before_constraints, operation, &mut values)?;
         match rows {
-            [None, Some(new)] => self.queue_constraints(table, RowChange::Insert(new))?,
-            [Some(old), Some(new)] => self.queue_constraints(table, RowChange::Update(old, new))?,
-            [Some(old), None] if !is_move => self.queue_constraints(table, RowChange::Delete(old))?,
+            [None, Some(new)] => self.queue_constraint_checks(table, RowChange::Insert(new))?,
+            [Some(old), Some(new)] => self.queue_constraint_checks(table, RowChange::Update(old, new))?,
+            [Some(old), None] if !is_move => self.queue_constraint_checks(table, RowChange::Delete(old))?,
             _ => {}
         }
-        self.queue_triggers(after_constraints, operation, &mut values)
+        self.queue_after_triggers(after_constraints, operation, &mut values)
     }
 
     /// Queues the constraint checks and foreign key actions for a written row, if it can have any.
-    pub(super) fn queue_constraints(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
+    pub(super) fn queue_constraint_checks(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
         let table = table.table();
         let effects = self.node.effects;
         // A new row needs checks only if its table has such constraints. Other changes rely on the planner's summary of
@@ -188,7 +194,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Queues those of the AFTER `triggers` that are enabled and whose WHEN condition holds.
-    pub(super) fn queue_triggers(
+    pub(super) fn queue_after_triggers(
         &mut self,
         triggers: &[Trigger],
         operation: Operation,
@@ -206,7 +212,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Loads a written row into `registers` (value slots), so that a clause such as RETURNING can read its columns.
     /// With `has_xmax`, its `xmax` is the id of this transaction, which has locked or replaced the row. Otherwise it is
     /// 0.
-    pub(super) fn assign_row(
+    pub(super) fn copy_row_to_registers(
         &mut self,
         registers: &RowRegisters,
         row: WrittenRow<'_>,
@@ -225,11 +231,11 @@ impl<'a> ModifyTableCall<'a, '_> {
                     Value::Oid(table.oid)
                 }
                 (RowColumn::Ctid, WrittenRow::Stored(table, row)) => {
-                    ctid(table, row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?
+                    ctid_of_version(table, row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?
                 }
-                (RowColumn::Ctid, WrittenRow::Old(table, row)) => ctid(table, row, self.old_value())?,
+                (RowColumn::Ctid, WrittenRow::Old(table, row)) => ctid_of_version(table, row, self.old_stored_value())?,
                 (RowColumn::Xmin, WrittenRow::Stored(table, _)) => self.new_xmin(table).value(),
-                (RowColumn::Xmin, WrittenRow::Old(..)) => Xmin::of_row(self.old_value())?.value(),
+                (RowColumn::Xmin, WrittenRow::Old(..)) => Xmin::of_row(self.old_stored_value())?.value(),
                 (RowColumn::Xmax, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) if has_xmax => {
                     self.new_xmin(table).value()
                 }
@@ -246,17 +252,17 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Returns the stored value of the row that is being updated or deleted.
-    fn old_value(&self) -> &[u8] {
+    fn old_stored_value(&self) -> &[u8] {
         match &self.node.old_row {
             OldRow::Stored { value, .. } if let Value::Bytea(stored) = self.execution.get(*value) => stored,
-            _ => &self.state.conflicting_value,
+            _ => &self.state.conflicting_row_value,
         }
     }
 
     /// Returns the name of the first condition that `row` does not satisfy.
-    fn failed_condition(&mut self, check: &'a RowConditions, row: WrittenRow<'_>) -> SqlResult<Option<&'a str>> {
+    fn first_failed_condition(&mut self, check: &'a RowConditions, row: WrittenRow<'_>) -> SqlResult<Option<&'a str>> {
         let has_xmax = false;
-        self.assign_row(&check.row, row, has_xmax)?;
+        self.copy_row_to_registers(&check.row, row, has_xmax)?;
         for (name, condition) in &check.conditions {
             if !self.execution.passes(std::slice::from_ref(condition))? {
                 return Ok(Some(name));
@@ -266,14 +272,14 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Checks a row against the row-level security policies of `kind`. Fails with 42501 if they forbid it.
-    pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+    pub(super) fn check_row_security(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         let Some((_, check)) = self.node.policies.iter().find(|(candidate, _)| *candidate == kind) else {
             return Ok(());
         };
 
         let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
         let row = if is_old { WrittenRow::Old(table, row) } else { WrittenRow::Stored(table, row) };
-        if let Some(message) = self.failed_condition(check, row)? {
+        if let Some(message) = self.first_failed_condition(check, row)? {
             return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         Ok(())
@@ -281,12 +287,16 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Runs the last steps for a written row: checks WITH CHECK OPTION, which fails with 44000, and computes RETURNING.
     /// `old` is missing after an insert, and `new` after a delete.
-    pub(super) fn finish_row<'r>(&mut self, old: Option<WrittenRow<'r>>, new: Option<WrittenRow<'r>>) -> SqlResult<()> {
+    pub(super) fn check_view_and_compute_returning<'r>(
+        &mut self,
+        old: Option<WrittenRow<'r>>,
+        new: Option<WrittenRow<'r>>,
+    ) -> SqlResult<()> {
         if let Some((check, row)) = self.node.view_checks.as_ref().zip(new)
-            && let Some(view) = self.failed_condition(check, row)?
+            && let Some(view) = self.first_failed_condition(check, row)?
         {
             let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
-            return Err(error.with_row_detail(self.failing_row(row)?, Redaction::SUPERUSERS_ONLY));
+            return Err(error.with_row_detail(self.failing_row_detail(row)?, Redaction::SUPERUSERS_ONLY));
         }
 
         let Some(returning) = &self.node.returning else { return Ok(()) };
@@ -301,7 +311,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             [(&returning.row, default_version), (&returning.old, old_version), (&returning.new, new_version)];
         for (registers, (row, has_xmax)) in versions {
             if let Some(row) = row {
-                self.assign_row(registers, row, has_xmax)?;
+                self.copy_row_to_registers(registers, row, has_xmax)?;
             } else {
                 for (register, _) in registers {
                     self.execution.set(*register, Value::Null);
@@ -328,7 +338,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the "Failing row contains" detail of an error. It lists the columns of the statement's target relation,
     /// even if the row is in a partition or child table.
-    fn failing_row(&self, row: WrittenRow<'_>) -> SqlResult<String> {
+    fn failing_row_detail(&self, row: WrittenRow<'_>) -> SqlResult<String> {
         let values = match row {
             WrittenRow::View(values) => values,
             WrittenRow::Stored(table, row) | WrittenRow::Old(table, row) => {
@@ -360,7 +370,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Passes the current row to a view's INSTEAD OF triggers. Returns `false` if no action applies to it, or if a
     /// trigger skipped it.
-    pub(super) fn write_view(&mut self) -> SqlResult<bool> {
+    pub(super) fn write_view_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
         // There is no old row for an INSERT, nor for a source row of MERGE without a match, whose marker is NULL.
         let old: Option<Vec<Value>> = match &node.old_row {
@@ -372,7 +382,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         let Some(WriteAction { command, .. }) = self.choose_action(old.is_some())? else { return Ok(false) };
         let (operation, new) = match command {
-            WriteCommand::Insert(values) => (Operation::Insert, Some(self.eval_all(values)?)),
+            WriteCommand::Insert(values) => (Operation::Insert, Some(self.eval_expressions(values)?)),
             WriteCommand::Update(assignments) => {
                 let values = assignments.iter().map(|(_, value)| self.execution.eval(value));
                 (Operation::Update, Some(values.collect::<SqlResult<Vec<_>>>()?))
@@ -390,7 +400,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         };
 
         let new = (operation != Operation::Delete).then_some(WrittenRow::View(&row));
-        self.finish_row(old.as_deref().map(WrittenRow::View), new).map(|()| true)
+        self.check_view_and_compute_returning(old.as_deref().map(WrittenRow::View), new).map(|()| true)
     }
 }
 

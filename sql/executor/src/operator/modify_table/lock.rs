@@ -13,10 +13,10 @@ use table::{
     write::locking::{RowVersion, concurrent_change, known_version},
 };
 
-use super::{ModifyTableCall, UNBATCHED_ROWS};
+use super::{INITIAL_UNBATCHED_ROWS, ModifyTableCall};
 use crate::{
     execution::LockingRead,
-    operator::row_buffer::{BATCH_ROWS, row_address},
+    operator::row_buffer::{BATCH_ROWS, table_oid_and_key},
 };
 
 /// The lock state of the rows that a ModifyTable node processes.
@@ -26,7 +26,7 @@ pub(super) struct RowLocks {
     /// The lock state of each read-ahead row that a batched request has covered.
     pub ahead: VecDeque<LockState>,
     /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
-    batch_size: Option<usize>,
+    lock_batch_size: Option<usize>,
     /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
     /// at that time. A later flush makes the request's results stale.
     last_lock_request: Option<(Txn, u64)>,
@@ -67,7 +67,7 @@ pub(super) fn lock_mode_by_set_list(table: &ResultTable) -> RowLockMode {
 
 /// Decides whether the scan below an UPDATE or DELETE may lock its row in the request that reads it, which saves a
 /// round trip. The scan must have no filter, so that only a row to be written gets locked.
-pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
+pub(super) fn choose_locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
         WriteKind::Delete => RowLockMode::KeyWrite,
@@ -88,34 +88,34 @@ pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
 impl ModifyTableCall<'_, '_> {
     /// Loads the next input row. Rows are read ahead and locked in batches, unless a function could notice the early
     /// locks.
-    pub(super) fn next_row(&mut self) -> SqlResult<bool> {
+    pub(super) fn next_input_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
         // A flush of the write buffer makes the results of the last lock request stale.
-        if !self.state.locks.ahead.is_empty() && self.state.locks.has_spilled_since_request() {
-            self.state.locks.ahead.clear();
+        if !self.state.row_locks.ahead.is_empty() && self.state.row_locks.has_spilled_since_request() {
+            self.state.row_locks.ahead.clear();
         }
 
         // A large UPDATE or DELETE switches to writing ahead: it sends whole batches of rows to the stores, without
         // locking them first.
-        let is_between_batches = self.state.row_number > 1 && self.state.rows.len() == 0;
+        let is_between_batches = self.state.input_row_count > 1 && self.state.input_buffer.len() == 0;
         if is_between_batches && self.state.write_ahead.is_none() && node.kind != WriteKind::Insert {
             self.try_begin_write_ahead()?;
         }
         if self.state.write_ahead.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
-            self.advance_batch()?;
+            self.send_and_prepare_batches()?;
         }
 
         // Once the last batch of locks is used up, read more rows, and lock them or look up their conflicts together.
         let next_row_index = 0;
-        if self.state.locks.ahead.is_empty() && !self.is_written_ahead(next_row_index) && self.may_read_ahead() {
-            let count = self.lock_batch_rows();
-            self.state.rows.fill(&node.input, self.execution, count);
+        if self.state.row_locks.ahead.is_empty() && !self.is_written_ahead(next_row_index) && self.may_read_ahead() {
+            let count = self.lock_batch_size();
+            self.state.input_buffer.fill(&node.input, self.execution, count);
             // A single row gains nothing from a batch, unless its own request would end the postponed updates early.
             let min_batch_rows = if self.state.unfinished_updates.is_empty() { 2 } else { 1 };
-            if self.state.rows.len() >= min_batch_rows {
+            if self.state.input_buffer.len() >= min_batch_rows {
                 // The earlier rows report their duplicate keys before any later row is locked.
                 let at_commit = false;
-                self.verify_keys(at_commit)?;
+                self.verify_unique_keys(at_commit)?;
                 match &node.old_row {
                     OldRow::Stored { row, value, .. } => self.lock_batch(row, *value)?,
                     _ => self.prefetch_conflicts()?,
@@ -123,12 +123,12 @@ impl ModifyTableCall<'_, '_> {
             }
         }
 
-        self.state.locks.current = self.state.locks.ahead.pop_front().unwrap_or_default();
-        let has_row = self.state.rows.next(&node.input, self.execution)?;
+        self.state.row_locks.current = self.state.row_locks.ahead.pop_front().unwrap_or_default();
+        let has_row = self.state.input_buffer.next(&node.input, self.execution)?;
 
         // The scan may have locked the row in the request that read it.
         if let LockingRead::Granted(mode) = std::mem::take(&mut self.execution.state.writes.locking_read) {
-            self.state.locks.current = LockState::Current(mode);
+            self.state.row_locks.current = LockState::Current(mode);
         }
         Ok(has_row)
     }
@@ -155,8 +155,8 @@ impl ModifyTableCall<'_, '_> {
         }
 
         // The first rows go one by one if a function or another write of the statement could notice a batch.
-        let is_unnoticed = self.state.is_only_write && !effects.is_observed;
-        if self.state.row_number < UNBATCHED_ROWS && !is_unnoticed {
+        let is_unnoticed = self.state.is_only_writing_node && !effects.is_observed;
+        if self.state.input_row_count < INITIAL_UNBATCHED_ROWS && !is_unnoticed {
             return false;
         }
 
@@ -172,11 +172,11 @@ impl ModifyTableCall<'_, '_> {
     /// needed if the statement can reach a row twice, and the transaction has flushed writes from its local buffer.
     fn must_ask_store_for_own_changes(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
-        (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
+        (may_repeat || self.node.effects.is_observed || !self.state.is_only_writing_node) && txn.has_spilled()
     }
 
     /// Returns whether a row of `table` needs a lock request before it is written.
-    fn needs_lock(&self, table: &ResultTable) -> bool {
+    fn needs_row_lock(&self, table: &ResultTable) -> bool {
         let reader = &self.session.reader;
         let storage_id = table.table().storage_id;
         // An optimistic statement leaves conflicts to the commit. An unpublished table is visible to no other
@@ -191,22 +191,24 @@ impl ModifyTableCall<'_, '_> {
         let input = &self.node.input;
         let available_rows = match &self.state.write_ahead {
             Some(write_ahead) => write_ahead.current_rows.len().min(BATCH_ROWS),
-            None => self.state.rows.len(),
+            None => self.state.input_buffer.len(),
         };
-        let mut count = available_rows.min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
+        let mut count = available_rows.min(self.state.row_locks.lock_batch_size.unwrap_or(BATCH_ROWS));
 
         // One request serves one KV transaction: that of the first row that needs a lock.
         let mut requests = Vec::with_capacity(count);
         let mut row_indexes = Vec::with_capacity(count);
         let mut batch_txn = None;
         for index in 0..count {
-            let column = |column| self.state.rows.value(input, index, column);
-            let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
-            let table = self.result_table(oid)?;
+            let column = |column| self.state.input_buffer.value(input, index, column);
+            let Some((oid, key)) = table_oid_and_key(column(identity.table_oid), column(identity.key)) else {
+                continue;
+            };
+            let table = self.open_result_table(oid)?;
             let txn = reader.txn(table.table().storage_id);
             // Ignore errors here. They are raised when the row itself is processed.
             if !self.is_written_ahead(index)
-                && self.needs_lock(&table)
+                && self.needs_row_lock(&table)
                 && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
                 && let Ok(Some(mode)) = self.predict_lock_mode(&table, index, &key, value)
@@ -223,9 +225,9 @@ impl ModifyTableCall<'_, '_> {
         count = row_indexes.get(rows.len()).map_or(count, |blocked| blocked + 1);
 
         // Keep the results for when each row's turn comes. The next batch may be twice as large as this one.
-        let locks = &mut self.state.locks;
+        let locks = &mut self.state.row_locks;
         locks.note_lock_request(txn);
-        locks.batch_size = Some(2 * count);
+        locks.lock_batch_size = Some(2 * count);
         locks.ahead.resize_with(count, LockState::default);
         for ((index, (_, mode)), row) in row_indexes.into_iter().zip(requests).zip(rows) {
             locks.ahead[index] = LockState::Granted(mode, row);
@@ -247,7 +249,7 @@ impl ModifyTableCall<'_, '_> {
         let mut action = node.actions.iter().find(|action| action.is_matched);
         // Which action of MERGE applies depends on the row.
         if action.is_some_and(|action| action.condition.is_some()) {
-            self.state.rows.peek(&node.input, index, self.execution);
+            self.state.input_buffer.peek(&node.input, index, self.execution);
             let is_matched = true;
             action = if is_pure { self.choose_action(is_matched)? } else { None };
         }
@@ -260,8 +262,8 @@ impl ModifyTableCall<'_, '_> {
                 Some(lock_mode_by_set_list(table))
             }
             Some(WriteCommand::Update(assignments)) if table.assigns_key && is_pure => {
-                self.state.rows.peek(&node.input, index, self.execution);
-                let old = self.stored_row(table, key, value)?;
+                self.state.input_buffer.peek(&node.input, index, self.execution);
+                let old = self.decode_stored_row(table, key, value)?;
                 let change = self.evaluate_set_list(table, key.clone(), old, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
@@ -285,14 +287,19 @@ impl ModifyTableCall<'_, '_> {
     /// on the row: if the expression fails, the row is checked for a concurrent write that may explain the error.
     pub(super) fn record_unlocked_row(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
-            self.state.locks.unlocked.truncate(BATCH_ROWS);
-            self.state.locks.unlocked.push(key.clone());
+            self.state.row_locks.unlocked.truncate(BATCH_ROWS);
+            self.state.row_locks.unlocked.push(key.clone());
         }
     }
 
     /// Locks the current row, waiting if necessary, and returns whether the row has changed since it was read. It may
     /// be called again for the same row, to take a stronger lock or to detect changes made by triggers.
-    pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+    pub(super) fn lock_current_row(
+        &mut self,
+        table: &ResultTable,
+        key: &Bytes,
+        mode: RowLockMode,
+    ) -> SqlResult<RowVersion> {
         // The row is deleted, and only this snapshot still sees it, so it cannot be written.
         if is_dead(key) {
             return Err(concurrent_change());
@@ -300,7 +307,7 @@ impl ModifyTableCall<'_, '_> {
 
         // Planted bugs, which tests switch on to prove that their checkers notice them.
         let plant = self.session.constraints.plant;
-        Ok(match self.newest_version(table, key, mode)? {
+        Ok(match self.lock_and_compare_version(table, key, mode)? {
             RowVersion::Updated(new_key, _) if new_key == *key && plant.has(Planted::SkipRecheck) => {
                 RowVersion::Unchanged
             }
@@ -315,27 +322,33 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Locks the current row unless a sufficient lock is held, and compares its newest version with the snapshot's.
-    fn newest_version(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+    fn lock_and_compare_version(
+        &mut self,
+        table: &ResultTable,
+        key: &Bytes,
+        mode: RowLockMode,
+    ) -> SqlResult<RowVersion> {
         let txn = self.session.reader.txn(table.table().storage_id);
         let locking = &self.session.constraints.locking;
         let own_change = txn.own_change(key);
         let version_after =
             |change| if change == OwnChange::None { RowVersion::Unchanged } else { RowVersion::SelfModified(change) };
-        if !self.needs_lock(table) {
+        if !self.needs_row_lock(table) {
             return Ok(version_after(own_change.unwrap_or_default()));
         }
 
         // After a flush of the write buffer, only the stores know whether this transaction has changed the row.
-        let knows_own_change = own_change.is_some() || !self.state.locks.has_spilled_since_request();
-        let (held_mode, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
+        let knows_own_change = own_change.is_some() || !self.state.row_locks.has_spilled_since_request();
+        let (held_mode, mut row) = match std::mem::replace(&mut self.state.row_locks.current, LockState::Current(mode))
+        {
             // The row was locked and checked before, so only this transaction can have changed it since.
             LockState::Current(held_mode) if held_mode >= mode && knows_own_change => {
-                self.state.locks.current = LockState::Current(held_mode);
+                self.state.row_locks.current = LockState::Current(held_mode);
                 return Ok(version_after(own_change.unwrap_or_default()));
             }
-            LockState::Current(_) => return Ok(version_after(self.request_lock(txn, key, mode)?.own_change)),
+            LockState::Current(_) => return Ok(version_after(self.request_row_lock(txn, key, mode)?.own_change)),
             LockState::Granted(held_mode, row) if held_mode >= mode && knows_own_change => (held_mode, row),
-            LockState::Granted(..) => (mode, self.request_lock(txn, key, mode)?),
+            LockState::Granted(..) => (mode, self.request_row_lock(txn, key, mode)?),
             LockState::None
                 if let Some(change) = own_change
                     && self.is_locked_unchanged(txn, key, mode) =>
@@ -344,12 +357,12 @@ impl ModifyTableCall<'_, '_> {
             }
             LockState::None => {
                 // This request may wait, so the earlier rows take their keys and report their errors first.
-                self.run_postponed_work()?;
-                (mode, self.request_lock(txn, key, mode)?)
+                self.finish_postponed_key_checks()?;
+                (mode, self.request_row_lock(txn, key, mode)?)
             }
         };
 
-        self.state.locks.current = LockState::Current(held_mode);
+        self.state.row_locks.current = LockState::Current(held_mode);
         row.own_change = own_change.unwrap_or(row.own_change);
 
         // The lock's reply usually tells whether the row is unchanged. Only a change by another transaction needs more
@@ -381,13 +394,13 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Locks one row in a request of its own, waiting for other transactions.
-    fn request_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
+    fn request_row_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
         // Drop stale batch results now, because `note_lock_request` forgets the flush that made them stale.
-        if self.state.locks.has_spilled_since_request() {
-            self.state.locks.ahead.clear();
+        if self.state.row_locks.has_spilled_since_request() {
+            self.state.row_locks.ahead.clear();
         }
 
-        self.state.locks.note_lock_request(txn);
+        self.state.row_locks.note_lock_request(txn);
         let lock = self.session.constraints.locking.request(mode, OnLocked::Wait);
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }
@@ -397,13 +410,13 @@ impl ModifyTableCall<'_, '_> {
     pub(super) fn record_unwritten_row(&mut self, key: Bytes) {
         self.state.unverified_rows += 1;
         if !self.execution.state.writes.commit_follows {
-            self.state.locks.unwritten.push(key);
+            self.state.row_locks.unwritten.push(key);
         }
     }
 
     /// Downgrades the locks of the rows from [`Self::record_unwritten_row`].
     pub(super) fn downgrade_unwritten_row_locks(&mut self) -> SqlResult<()> {
-        let keys = std::mem::take(&mut self.state.locks.unwritten);
+        let keys = std::mem::take(&mut self.state.row_locks.unwritten);
         if keys.is_empty() {
             return Ok(());
         }

@@ -39,30 +39,30 @@ use crate::{
 /// The number of initial rows that are locked and checked for duplicates one by one, if a function can see the
 /// statement's writes. Later rows are batched. So, unlike in PostgreSQL, the function may run for a few more rows
 /// before a duplicate key fails the statement.
-const UNBATCHED_ROWS: u64 = 16;
+const INITIAL_UNBATCHED_ROWS: u64 = 16;
 
 #[derive(Default)]
 pub(super) struct ModifyTableState {
-    rows: RowBuffer,
+    input_buffer: RowBuffer,
     /// The number of rows taken from the input so far.
-    row_number: u64,
+    input_row_count: u64,
     /// Whether this is the only writing node of the statement.
-    is_only_write: bool,
+    is_only_writing_node: bool,
     /// Whether rows are written without locking them. Conflicts and duplicate keys are then detected at commit.
     is_optimistic: bool,
     /// Whether a concurrent update has taken the target row from the current source row of MERGE. After the target
     /// row's WHEN NOT MATCHED BY SOURCE, the source row still needs its WHEN NOT MATCHED.
     has_pending_merge_insert: bool,
     /// The tables locked for this node, by OID, each with its counts of inserted, updated and deleted rows.
-    tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
-    router: PartitionRouter,
-    locks: lock::RowLocks,
-    conflicts: ConflictCache,
+    result_tables_by_oid: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
+    partition_router: PartitionRouter,
+    row_locks: lock::RowLocks,
+    conflict_cache: ConflictCache,
     /// The stored value of the row that ON CONFLICT has found last.
-    conflicting_value: bytes::Bytes,
+    conflicting_row_value: bytes::Bytes,
     unfinished_updates: row::UnfinishedUpdates,
     write_ahead: Option<Box<write_ahead::WriteAhead>>,
-    load: Option<Box<load::BulkLoad>>,
+    bulk_load: Option<Box<load::BulkLoad>>,
     /// The number of rows written since the unique keys were last verified.
     unverified_rows: usize,
     /// The approximate size of those rows, in bytes.
@@ -84,24 +84,24 @@ impl Operator for ModifyTableState {
         let effects = node.effects;
         let is_root = node.header.id == execution.plan.root.id;
 
-        self.rows.rescan(Demand::All);
+        self.input_buffer.rescan(Demand::All);
         self.write_ahead = None;
         self.has_pending_merge_insert = false;
-        self.is_only_write = modify_nodes(execution.plan).count() == 1;
+        self.is_only_writing_node = modify_table_nodes(execution.plan).count() == 1;
         // An optimistic statement takes no row locks and leaves conflicts to the commit, so its caller must be able to
         // rerun it.
         self.is_optimistic = execution.state.writes.is_repeatable
-            && can_skip_locks(&node, execution.plan, is_root && self.is_only_write)?;
+            && can_skip_locks(&node, execution.plan, is_root && self.is_only_writing_node)?;
 
         let session = execution.write_session()?;
         // A large INSERT may become a bulk load, unless this run is speculative and so may have to be undone.
-        let may_load = is_root && self.is_only_write && !session.reader.main().is_speculating();
-        self.load = (may_load && load::can_bulk_load(&node)).then(Box::default);
+        let may_load = is_root && self.is_only_writing_node && !session.reader.main().is_speculating();
+        self.bulk_load = (may_load && load::can_bulk_load(&node)).then(Box::default);
         check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
 
         // Only READ COMMITTED may go on with a row's newest version, which is what a locking read returns.
         if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
-            execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);
+            execution.state.writes.locking_read = lock::choose_locking_read(&node, execution.plan);
         }
 
         // Foreign keys rely on the locks of the written rows. So a large transaction must verify that it still holds
@@ -129,7 +129,7 @@ impl Operator for ModifyTableState {
         let session = execution.write_session()?;
         let is_root = node.header.id == execution.plan.root.id;
         let mut modify = ModifyTableCall { node: node.fields, state: self, session: &session, execution };
-        modify.run(is_root).map_err(|error| modify.earliest_error(error))
+        modify.write_until_returning_row(is_root).map_err(|error| modify.earliest_error(error))
     }
 }
 
@@ -139,7 +139,7 @@ fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> 
     let effects = node.effects;
     let has_side_effects = effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events;
     Ok(match node.kind {
-        WriteKind::Insert => modify_nodes(plan).all(is_plain_insert),
+        WriteKind::Insert => modify_table_nodes(plan).all(is_plain_insert),
         // MERGE always locks, and so does a statement with side effects, which a rerun after a conflict would repeat.
         WriteKind::Merge => false,
         _ if has_side_effects => false,
@@ -148,13 +148,13 @@ fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> 
         WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
         // An UPDATE that may change a key column cannot skip row locks. It must wait for FOR KEY SHARE locks, which the
         // conflict check at commit does not see.
-        WriteKind::Update if assigns_key(node)? => false,
-        _ => is_whole_statement && !effects.is_observed && takes_no_locks(node, plan),
+        WriteKind::Update if assigns_key_column(node)? => false,
+        _ => is_whole_statement && !effects.is_observed && inputs_take_no_locks(node, plan),
     })
 }
 
 /// The writing nodes of a statement.
-fn modify_nodes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
+fn modify_table_nodes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     let roots = plan.ctes.iter().map(|cte| &cte.root).chain([&plan.root]);
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
 }
@@ -162,7 +162,7 @@ fn modify_nodes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
 /// Makes the checks of publications for a plan that does not run, as in EXPLAIN. Fails as
 /// [`CatalogSnapshot::check_replica_identity`] does.
 pub fn check_replica_identities(plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    modify_nodes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
+    modify_table_nodes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
 }
 
 /// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
@@ -189,7 +189,7 @@ fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnaps
 }
 
 /// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.
-fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
+fn assigns_key_column(node: &ModifyTable) -> SqlResult<bool> {
     let relation = &node.relation;
     let Some(table) = relation.tables().next() else { return Ok(false) };
     Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key)
@@ -198,7 +198,7 @@ fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
 /// Returns whether the statement's input and subqueries take no row locks. Only then may rows be written
 /// optimistically, without locks. The commit's conflict check trusts a locked row, so it would miss a change made just
 /// before the lock.
-fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
+fn inputs_take_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
     let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
     subqueries.chain([&node.input]).all(|root| root.is_repeatable)
 }
@@ -213,16 +213,16 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
 
 impl ModifyTableCall<'_, '_> {
     /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
-    fn run(&mut self, is_root: bool) -> SqlResult<bool> {
-        while self.state.has_pending_merge_insert || self.next_row()? {
-            self.state.row_number += 1;
+    fn write_until_returning_row(&mut self, is_root: bool) -> SqlResult<bool> {
+        while self.state.has_pending_merge_insert || self.next_input_row()? {
+            self.state.input_row_count += 1;
             self.execution.state.writes.input_rows += u64::from(is_root);
 
             // A pending insert is a source row of MERGE that has lost its match. A relation without a table is a view.
             let is_written = if std::mem::take(&mut self.state.has_pending_merge_insert) {
                 self.process_unmatched_row()?
             } else if self.node.relation.table.is_none() {
-                self.write_view()?
+                self.write_view_row()?
             } else if let OldRow::Stored { row, value, .. } = &self.node.old_row {
                 self.process_matched_row(row, *value)?
             } else {
@@ -232,17 +232,17 @@ impl ModifyTableCall<'_, '_> {
 
             // If a function can see each write, the first rows are checked at once, so that it does not run after a
             // violation.
-            if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
+            if self.node.effects.is_observed && self.state.input_row_count <= INITIAL_UNBATCHED_ROWS {
                 self.execution.check_immediate_exclusions()?;
             }
 
             // Check the unique keys once a batch of them has gathered.
             let keys_are_full = self.execution.state.writes.unchecked_keys.values().any(|(_, keys)| keys.is_full());
             if keys_are_full {
-                self.finish_updates()?;
+                self.finish_postponed_updates()?;
             }
             if keys_are_full || self.state.unverified_rows >= BATCH_ROWS || self.state.unverified_bytes >= BATCH_BYTES {
-                self.verify_keys(self.state.is_optimistic)?;
+                self.verify_unique_keys(self.state.is_optimistic)?;
             }
 
             if is_written && self.node.returning.is_some() {
@@ -257,28 +257,28 @@ impl ModifyTableCall<'_, '_> {
     fn finish(&mut self) -> SqlResult<()> {
         // Complete what was postponed: a bulk load, the index entries of rows written ahead, and the new unique keys of
         // updated rows.
-        self.finish_load()?;
-        self.finish_index_entries()?;
-        self.finish_updates()?;
+        self.finish_bulk_load()?;
+        self.flush_index_entries()?;
+        self.finish_postponed_updates()?;
 
         // The duplicate check may be left to the commit or to the caller, unless a table has opaque unique keys.
         let writes = &self.execution.state.writes;
         let is_carried = writes.may_carry_keys
-            && self.state.is_only_write
+            && self.state.is_only_writing_node
             && is_plain_insert(self.node)
             && !writes.unchecked_keys.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
         let has_opaque_keys = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
         if has_opaque_keys || !(self.state.is_optimistic || is_carried) {
             let at_commit = false;
-            self.verify_keys(at_commit)?;
+            self.verify_unique_keys(at_commit)?;
         }
         // A part of the statement that runs later must not be able to remove a conflict.
-        if !self.state.is_only_write {
+        if !self.state.is_only_writing_node {
             self.execution.check_immediate_exclusions()?;
         }
 
         // Report the row counts to the table statistics.
-        for (table, counts) in self.state.tables.values() {
+        for (table, counts) in self.state.result_tables_by_oid.values() {
             for (counter, rows) in [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts) {
                 if rows > 0 {
                     self.session.reader.wrote(counter, table.table(), rows);
@@ -288,13 +288,13 @@ impl ModifyTableCall<'_, '_> {
 
         // PostgreSQL fires these in the reverse order of the BEFORE STATEMENT triggers.
         for triggers in self.node.relation.operations.iter().rev() {
-            self.queue_triggers(&triggers.after, triggers.operation, &mut [None, None])?;
+            self.queue_after_triggers(&triggers.after, triggers.operation, &mut [None, None])?;
         }
         Ok(())
     }
 
     /// Ends a batch of rows: downgrades the locks of unwritten rows, and checks the new unique keys.
-    fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
+    fn verify_unique_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         self.state.unverified_rows = 0;
         self.state.unverified_bytes = 0;
         self.downgrade_unwritten_row_locks()?;
@@ -303,10 +303,10 @@ impl ModifyTableCall<'_, '_> {
 
     /// Does the postponed work for the rows written so far: writes their new unique keys, and checks them for
     /// duplicates.
-    fn run_postponed_work(&mut self) -> SqlResult<()> {
-        self.finish_updates()?;
+    fn finish_postponed_key_checks(&mut self) -> SqlResult<()> {
+        self.finish_postponed_updates()?;
         let at_commit = false;
-        self.verify_keys(at_commit)
+        self.verify_unique_keys(at_commit)
     }
 
     /// Chooses the error to report after a row has failed with `error`. In order of precedence:
@@ -321,14 +321,14 @@ impl ModifyTableCall<'_, '_> {
             return error;
         }
 
-        let unlocked_keys = std::mem::take(&mut self.state.locks.unlocked);
+        let unlocked_keys = std::mem::take(&mut self.state.row_locks.unlocked);
         if !unlocked_keys.is_empty()
             && let Err(conflict) = self.execution.wait(check_uncontended(self.session.reader.main(), &unlocked_keys))
         {
             return conflict;
         }
 
-        if let Err(earlier_error) = self.abandon_load().and_then(|()| self.finish_updates())
+        if let Err(earlier_error) = self.abandon_bulk_load().and_then(|()| self.finish_postponed_updates())
             && is_about_row(&earlier_error)
         {
             error = earlier_error;
@@ -353,8 +353,8 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Returns the table with this OID, prepared for writing. A partition or inheritance child is locked on first use.
-    fn result_table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
-        if let Some((table, _)) = self.state.tables.get(&oid) {
+    fn open_result_table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
+        if let Some((table, _)) = self.state.result_tables_by_oid.get(&oid) {
             return Ok(Arc::clone(table));
         }
 
@@ -385,14 +385,14 @@ impl ModifyTableCall<'_, '_> {
             }
         }
 
-        self.state.tables.insert(oid, (Arc::clone(&table), [0; 3]));
+        self.state.result_tables_by_oid.insert(oid, (Arc::clone(&table), [0; 3]));
         Ok(table)
     }
 
     /// Counts a written row in the table's statistics, and in the batch of pending uniqueness checks. If a function can
-    /// see the writes, the checks for the first `UNBATCHED_ROWS` rows run immediately.
+    /// see the writes, the checks for the first `INITIAL_UNBATCHED_ROWS` rows run immediately.
     fn count_written_row(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
-        if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
+        if let Some((_, [inserted, updated, deleted])) = self.state.result_tables_by_oid.get_mut(&table.oid) {
             match operation {
                 Operation::Insert => *inserted += 1,
                 Operation::Update => *updated += 1,
@@ -402,9 +402,9 @@ impl ModifyTableCall<'_, '_> {
 
         self.state.unverified_rows += 1;
         self.state.unverified_bytes += bytes;
-        if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
+        if self.node.effects.is_observed && self.state.input_row_count <= INITIAL_UNBATCHED_ROWS {
             let at_commit = false;
-            self.verify_keys(at_commit)?;
+            self.verify_unique_keys(at_commit)?;
         }
         Ok(())
     }

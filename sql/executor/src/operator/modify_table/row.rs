@@ -33,7 +33,7 @@ use super::{
     clause::{WrittenRow, set_visible_columns, target_table_values},
     lock::lock_mode_by_set_list,
 };
-use crate::operator::row_buffer::{recheck, row_address};
+use crate::operator::row_buffer::{passes_eval_plan_qual, table_oid_and_key};
 
 /// The memory limit, in bytes, for updated rows whose new unique keys are not written yet ([`UnfinishedUpdates`]). In
 /// `SET id = id + 1`, one row needs the key that a later row gives up. That works only if both rows are buffered
@@ -86,12 +86,12 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(false);
         };
 
-        let values = self.eval_all(values)?;
+        let values = self.eval_expressions(values)?;
         let Some((table, row)) = self.prepare_insert(values, RowCheck::Inserted)? else { return Ok(false) };
 
         match &self.node.on_conflict {
             Some(clause) => self.upsert(&table, row, clause),
-            None if self.state.load.is_some() => self.bulk_load_row(&table, row).map(|()| true),
+            None if self.state.bulk_load.is_some() => self.bulk_load_row(&table, row).map(|()| true),
             None => self.insert(&table, &row, &[]).map(|()| true),
         }
     }
@@ -108,7 +108,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let node = self.node;
         // Each iteration tries one version of the target row. A concurrent update leads to another iteration.
         while let Some((oid, key)) =
-            row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key))
+            table_oid_and_key(self.execution.get(identity.table_oid), self.execution.get(identity.key))
         {
             let is_matched = true;
             let command = match self.choose_action(is_matched)? {
@@ -116,23 +116,23 @@ impl<'a> ModifyTableCall<'a, '_> {
                 Some(action) => &action.command,
             };
 
-            let table = self.result_table(oid)?;
+            let table = self.open_result_table(oid)?;
             // A row that was prepared for writing ahead has its SET list evaluated already.
             let (old, new) = match prepared_row.take().and_then(|row| row.update) {
                 Some(change) => (change.old, Some(change.row)),
-                None => (self.stored_row(&table, &key, value)?, None),
+                None => (self.decode_stored_row(&table, &key, value)?, None),
             };
 
             self.record_unlocked_row(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
-                self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
+                self.check_row_security(RowCheck::BeforeUpdate, &table, &old)?;
                 let change = match new {
                     Some(row) => Change { old_key: key.clone(), old, row },
                     None => self.evaluate_set_list(&table, key.clone(), old, assignments)?,
                 };
                 self.update(&table, change)?
             } else {
-                self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
+                self.check_row_security(RowCheck::BeforeDelete, &table, &old)?;
                 let is_move = false;
                 self.delete(&table, &key, &old, is_move)?
             };
@@ -145,9 +145,16 @@ impl<'a> ModifyTableCall<'a, '_> {
                 }
                 ModifyOutcome::Stale(RowVersion::Updated(key, value)) => {
                     // As in PostgreSQL's EvalPlanQual, the newer version must still pass the query's conditions.
-                    self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
+                    self.state.input_buffer.replace(
+                        &node.input,
+                        identity,
+                        table.table(),
+                        &key,
+                        &value,
+                        self.execution,
+                    )?;
                     let had_source = self.has_source_row();
-                    let passes_recheck = recheck(&node.recheck, &node.input, self.execution)?;
+                    let passes_recheck = passes_eval_plan_qual(&node.recheck, &node.input, self.execution)?;
                     let still_matches = passes_recheck && self.has_source_row();
                     // A source row of MERGE that no longer matches must still get its WHEN NOT MATCHED action.
                     if node.source_marker.is_some() && had_source && !still_matches {
@@ -198,7 +205,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         ))
     }
 
-    pub(super) fn eval_all(&mut self, values: &[Scalar]) -> SqlResult<Vec<Value>> {
+    pub(super) fn eval_expressions(&mut self, values: &[Scalar]) -> SqlResult<Vec<Value>> {
         let mut row = Vec::with_capacity(values.len());
         for value in values {
             row.push(self.execution.eval(value)?);
@@ -207,7 +214,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Decodes the current row of `table`, whose stored value is in the register `value`.
-    pub(super) fn stored_row(&self, table: &ResultTable, key: &Bytes, value: ColumnId) -> SqlResult<Vec<Datum>> {
+    pub(super) fn decode_stored_row(&self, table: &ResultTable, key: &Bytes, value: ColumnId) -> SqlResult<Vec<Datum>> {
         let Value::Bytea(value) = self.execution.get(value) else {
             return Err(SqlError::internal("a row without its stored value"));
         };
@@ -231,14 +238,14 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Routes a new row to its partition, if any. Returns the target table, and the row in that table's column layout.
-    pub(super) fn route(&mut self, values: Vec<Value>) -> SqlResult<(Arc<ResultTable>, Vec<Datum>)> {
+    pub(super) fn route_to_partition(&mut self, values: Vec<Value>) -> SqlResult<(Arc<ResultTable>, Vec<Datum>)> {
         let (oid, values) = if self.is_partitioned() {
-            self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?
+            self.state.partition_router.route(self.node.relation.oid, values, self.execution.runtime)?
         } else {
             (self.node.relation.oid, values)
         };
 
-        let table = self.result_table(oid)?;
+        let table = self.open_result_table(oid)?;
         let mut row = vec![Datum::Null; table.table().columns.len()];
         set_visible_columns(table.table(), values, &mut row)?;
         Ok((table, row))
@@ -249,7 +256,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Computes the stored generated columns, and discards what a trigger has assigned to virtual ones.
-    pub(super) fn compute_generated(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
+    pub(super) fn compute_generated_columns(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
         for (position, expression) in &table.generated {
             row[*position] = if table.table().columns[*position].is_virtual {
                 Datum::Null
@@ -267,28 +274,28 @@ impl<'a> ModifyTableCall<'a, '_> {
         values: Vec<Value>,
         policy: RowCheck,
     ) -> SqlResult<Option<(Arc<ResultTable>, Vec<Datum>)>> {
-        let (table, mut row) = self.route(values)?;
-        if !self.fire_before(&table, Operation::Insert, None, Some(&mut row))? {
+        let (table, mut row) = self.route_to_partition(values)?;
+        if !self.fire_before_row_triggers(&table, Operation::Insert, None, Some(&mut row))? {
             return Ok(None);
         }
 
-        self.compute_generated(&table, &mut row)?;
+        self.compute_generated_columns(&table, &mut row)?;
         // A table without a primary key is keyed by a hidden row id.
         if let Some(position) = table.table().row_id() {
             row[position] = Datum::Int8(self.execution.backend.next_row_id()?);
         }
 
-        self.check_policy(policy, &table, &row)?;
+        self.check_row_security(policy, &table, &row)?;
         // During a bulk load, the bulk writer checks the row's constraints.
-        if self.state.load.as_ref().is_none_or(|load| !load.checks_rows) {
-            self.check_row(&table, &row)?;
+        if self.state.bulk_load.as_ref().is_none_or(|load| !load.checks_rows) {
+            self.check_row_constraints(&table, &row)?;
         }
         Ok(Some((table, row)))
     }
 
     /// Checks NOT NULL and CHECK constraints. The error lists the row in the column order of the statement's target
     /// table, which may differ from a partition's.
-    fn check_row(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+    fn check_row_constraints(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         table.target.check_row(row, self.execution.runtime).map_err(|error| {
             // Only the "Failing row" detail is replaced.
             if error.detail != Some(failing_row(table.table(), row)) {
@@ -299,7 +306,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Returns a writer for one row of `table`. It adds the row's unique keys to the statement's unchecked keys.
-    fn writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
+    fn row_writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
         let reader = &self.session.reader;
         let storage_id = table.table().storage_id;
         let new_entry = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
@@ -315,8 +322,9 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Has the remote parents of a new row locked in the same round trip as its unique keys, if no function or trigger
     /// can notice that.
-    fn lock_parents_with_keys(&mut self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
-        let is_plain = self.state.is_only_write && super::is_plain_insert(self.node) && !self.node.effects.calls_users;
+    fn queue_foreign_key_locks(&mut self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+        let is_plain =
+            self.state.is_only_writing_node && super::is_plain_insert(self.node) && !self.node.effects.calls_users;
         if !is_plain
             || self.state.is_optimistic
             || table.oid != self.node.relation.oid
@@ -326,8 +334,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // A statement with many rows leaves the parents to its foreign key checks.
-        if self.state.row_number > table::write::MAX_ROWS_WITH_PARENTS as u64 {
-            self.writer(table).pending.parent_keys.clear();
+        if self.state.input_row_count > table::write::MAX_ROWS_WITH_PARENTS as u64 {
+            self.row_writer(table).pending.parent_keys.clear();
             return Ok(());
         }
 
@@ -335,24 +343,24 @@ impl<'a> ModifyTableCall<'a, '_> {
         // check takes.
         for (parent, key) in self.session.integrity().remote_parents(table.table(), row) {
             self.execution.lock_tables(&[(parent, super::Mode::RowShare)])?;
-            self.writer(table).pending.parent_keys.push(key);
+            self.row_writer(table).pending.parent_keys.push(key);
         }
         Ok(())
     }
 
     /// Inserts a row that has passed its checks. The keys in `reserved` are already locked and known to be unused.
     pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
-        self.lock_parents_with_keys(table, row)?;
-        self.writer(table).insert(row, reserved)?;
+        self.queue_foreign_key_locks(table, row)?;
+        self.row_writer(table).insert(row, reserved)?;
         self.count_written_row(table, Operation::Insert, row_bytes(row))?;
 
         let is_move = false;
-        self.queue_events(table, Operation::Insert, [None, Some(row)], is_move)?;
+        self.queue_after_row_events(table, Operation::Insert, [None, Some(row)], is_move)?;
         // In a published table, an exclusion conflict must be found before a function can remove it.
         if self.node.effects.is_observed {
             self.check_exclusions_if_published(table)?;
         }
-        self.finish_row(None, Some(WrittenRow::Stored(table, row)))
+        self.check_view_and_compute_returning(None, Some(WrittenRow::Stored(table, row)))
     }
 
     /// Locks and deletes a row. With `is_move`, the delete is the first half of a cross-partition update.
@@ -362,7 +370,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
                 return Ok(stale);
             }
-            if !self.fire_before(table, Operation::Delete, Some(row), None)? {
+            if !self.fire_before_row_triggers(table, Operation::Delete, Some(row), None)? {
                 return Ok(ModifyOutcome::Skipped);
             }
         }
@@ -374,14 +382,14 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         // The delete frees unique keys, so earlier rows must claim theirs first, or they would miss a conflict with
         // this row. In a published table, the same holds for exclusion constraints.
-        self.finish_updates()?;
+        self.finish_postponed_updates()?;
         self.check_exclusions_if_published(table)?;
-        self.writer(table).delete(key, row, is_move)?;
+        self.row_writer(table).delete(key, row, is_move)?;
         self.count_written_row(table, Operation::Delete, row_bytes(row))?;
 
-        self.queue_events(table, Operation::Delete, [Some(row), None], is_move)?;
+        self.queue_after_row_events(table, Operation::Delete, [Some(row), None], is_move)?;
         if !is_move {
-            self.finish_row(Some(WrittenRow::Old(table, row)), None)?;
+            self.check_view_and_compute_returning(Some(WrittenRow::Old(table, row)), None)?;
         }
         Ok(ModifyOutcome::Written)
     }
@@ -394,7 +402,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         key: &Bytes,
         mode: RowLockMode,
     ) -> SqlResult<Option<ModifyOutcome>> {
-        match self.lock(table, key, mode)? {
+        match self.lock_current_row(table, key, mode)? {
             RowVersion::Unchanged => Ok(None),
             version => Ok(Some(ModifyOutcome::Stale(version))),
         }
@@ -408,19 +416,19 @@ impl<'a> ModifyTableCall<'a, '_> {
             if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, lock_mode_by_set_list(table))? {
                 return Ok(stale);
             }
-            if !self.fire_before(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
+            if !self.fire_before_row_triggers(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
                 return Ok(ModifyOutcome::Skipped);
             }
         }
 
-        self.compute_generated(table, &mut change.row)?;
+        self.compute_generated_columns(table, &mut change.row)?;
         // A row that no longer fits its partition's bounds must move to another partition.
         if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
-            return self.move_row(table, &change);
+            return self.move_row_across_partitions(table, &change);
         }
 
-        self.check_policy(RowCheck::Updated, table, &change.row)?;
-        self.check_row(table, &change.row)?;
+        self.check_row_security(RowCheck::Updated, table, &change.row)?;
+        self.check_row_constraints(table, &change.row)?;
 
         // Only a change of a key column needs the stronger lock, which conflicts with FOR KEY SHARE.
         let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
@@ -430,33 +438,34 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         self.check_exclusions_if_published(table)?;
-        let new_version = self.writer(table).begin_update(&change)?;
+        let new_version = self.row_writer(table).begin_update(&change)?;
 
         // The new unique keys may wait in `unfinished_updates` if nothing can notice. A trigger that reads versions
         // rules that out, because the stored value of the old row is at hand only until the next row is read.
         let may_postpone = self.node.kind == WriteKind::Update
-            && self.state.is_only_write
+            && self.state.is_only_writing_node
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(planner::triggers::Trigger::reads_versions);
         let old_row = Some(WrittenRow::Old(table, &change.old));
         let new_row = Some(WrittenRow::Stored(table, &change.row));
         let should_postpone = may_postpone && (!self.state.unfinished_updates.is_empty() || new_version.takes_keys());
         if !should_postpone {
-            record_updates(self.finish_update(table, &change, new_version)?.as_slice())?;
+            record_updates(self.write_updated_keys(table, &change, new_version)?.as_slice())?;
             if self.node.effects.is_observed {
                 self.check_exclusions_if_published(table)?;
             }
-            return self.finish_row(old_row, new_row).map(|()| ModifyOutcome::Written);
+            return self.check_view_and_compute_returning(old_row, new_row).map(|()| ModifyOutcome::Written);
         }
 
-        // The update is buffered even if `finish_row` fails, so that its duplicate key can be reported instead.
-        let result = self.finish_row(old_row, new_row);
+        // The update is buffered even if `check_view_and_compute_returning` fails, so that its duplicate key can be
+        // reported instead.
+        let result = self.check_view_and_compute_returning(old_row, new_row);
         self.state.unfinished_updates.bytes += 3 * row_bytes(&change.row);
         self.state.unfinished_updates.rows.push((Arc::clone(table), change, new_version));
         result?;
 
         if self.state.unfinished_updates.bytes > MAX_UNFINISHED_UPDATE_BYTES {
-            self.run_postponed_work()?;
+            self.finish_postponed_key_checks()?;
         }
         Ok(ModifyOutcome::Written)
     }
@@ -471,22 +480,22 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Writes the new keys of an updated row. If the table is published, returns what [`record_updates`] needs.
-    fn finish_update(
+    fn write_updated_keys(
         &mut self,
         table: &ResultTable,
         change: &Change,
         new: NewVersion,
     ) -> SqlResult<Option<(&'a Txn, RowUpdate)>> {
         let session = self.session;
-        let update = self.writer(table).finish_update(new, &change.row)?;
+        let update = self.row_writer(table).finish_update(new, &change.row)?;
         self.count_written_row(table, Operation::Update, row_bytes(&change.row))?;
         let is_move = false;
-        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], is_move)?;
+        self.queue_after_row_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], is_move)?;
         Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
     }
 
     /// Completes the updates in [`UnfinishedUpdates`] by writing their new unique keys.
-    pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
+    pub(super) fn finish_postponed_updates(&mut self) -> SqlResult<()> {
         if self.state.unfinished_updates.is_empty() {
             return Ok(());
         }
@@ -498,7 +507,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let mut published_updates = Vec::new();
         for index in order {
             let Some((table, change, new)) = rows[index].take() else { continue };
-            published_updates.extend(self.finish_update(&table, &change, new)?);
+            published_updates.extend(self.write_updated_keys(&table, &change, new)?);
         }
         // Updates of published tables are recorded for logical replication, in that same order.
         record_updates(&published_updates)
@@ -506,7 +515,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of
     /// both (PostgreSQL manual, 39.1).
-    fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<ModifyOutcome> {
+    fn move_row_across_partitions(&mut self, table: &ResultTable, change: &Change) -> SqlResult<ModifyOutcome> {
         if self.node.on_conflict.is_some() {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
                 .with_detail("The result tuple would appear in a different partition than the original tuple."));
@@ -525,12 +534,14 @@ impl<'a> ModifyTableCall<'a, '_> {
             self.prepare_insert(target_table_values(table, &change.row)?, RowCheck::Updated)?
         else {
             // A trigger has skipped the insert, so the row is only deleted.
-            return self.queue_constraints(table, RowChange::Delete(&change.old)).map(|()| ModifyOutcome::Skipped);
+            return self
+                .queue_constraint_checks(table, RowChange::Delete(&change.old))
+                .map(|()| ModifyOutcome::Skipped);
         };
 
-        self.writer(&new_table).insert(&row, &[])?;
+        self.row_writer(&new_table).insert(&row, &[])?;
         self.count_written_row(&new_table, Operation::Insert, row_bytes(&row))?;
-        self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], is_move)?;
+        self.queue_after_row_events(&new_table, Operation::Insert, [None, Some(&row)], is_move)?;
 
         // The foreign keys see the move as one change, with the new row in the old partition's column order.
         let mut row_in_old_layout = change.row.clone();
@@ -538,9 +549,12 @@ impl<'a> ModifyTableCall<'a, '_> {
             row_in_old_layout[*old_position] = row[*new_position].clone();
         }
         let target = self.node.relation.table.as_ref().map_or(table.table().id, |target| target.id);
-        self.queue_constraints(table, RowChange::Move(&change.old, &row_in_old_layout, target))?;
+        self.queue_constraint_checks(table, RowChange::Move(&change.old, &row_in_old_layout, target))?;
 
-        self.finish_row(Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(&new_table, &row)))
-            .map(|()| ModifyOutcome::Written)
+        self.check_view_and_compute_returning(
+            Some(WrittenRow::Old(table, &change.old)),
+            Some(WrittenRow::Stored(&new_table, &row)),
+        )
+        .map(|()| ModifyOutcome::Written)
     }
 }

@@ -37,9 +37,9 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Looks up the conflicts of all buffered input rows in one request. If a trigger later changes a row's keys, that
     /// row is looked up again.
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
-        let count = self.state.rows.len();
+        let count = self.state.input_buffer.len();
         // One empty lock state per row marks the rows as covered, so that they are not read ahead again.
-        self.state.locks.ahead.resize_with(count, LockState::default);
+        self.state.row_locks.ahead.resize_with(count, LockState::default);
 
         // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
         let rows = Vec::from_iter((0..count).map_while(|index| self.predict_arbiter_keys(index).ok()));
@@ -53,8 +53,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
         let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
         let targets = Vec::from_iter(alike_rows.map(|(table, keys)| (&*table.target, keys.clone())));
-        self.state.conflicts = self.execution.wait(search.prefetch(&targets))?;
-        self.state.locks.note_lock_request(search.txn);
+        self.state.conflict_cache = self.execution.wait(search.prefetch(&targets))?;
+        self.state.row_locks.note_lock_request(search.txn);
         Ok(())
     }
 
@@ -63,10 +63,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         let WriteCommand::Insert(values) = &self.node.actions[0].command else {
             return Err(SqlError::internal("ON CONFLICT without INSERT"));
         };
-        self.state.rows.peek(&self.node.input, index, self.execution);
-        let values = self.eval_all(values)?;
-        let (table, mut row) = self.route(values)?;
-        self.compute_generated(&table, &mut row)?;
+        self.state.input_buffer.peek(&self.node.input, index, self.execution);
+        let values = self.eval_expressions(values)?;
+        let (table, mut row) = self.route_to_partition(values)?;
+        self.compute_generated_columns(&table, &mut row)?;
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         Ok((table, keys))
     }
@@ -79,7 +79,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
-        self.run_postponed_work()?;
+        self.finish_postponed_key_checks()?;
         let txn = self.conflict_search(table).txn;
         let locks_before = txn.lock_place();
         let is_written =
@@ -130,14 +130,14 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // The search has locked the existing row, and has returned its newest version.
-        self.state.locks.current = LockState::Current(lock_mode_by_set_list(table));
+        self.state.row_locks.current = LockState::Current(lock_mode_by_set_list(table));
         // Load both rows for the WHERE and SET clauses. Only the existing one is locked, and so has an `xmax`.
         let has_xmax = true;
-        self.assign_row(existing, WrittenRow::Old(table, &old), has_xmax)?;
-        self.assign_row(excluded, WrittenRow::Stored(table, &row), !has_xmax)?;
+        self.copy_row_to_registers(existing, WrittenRow::Old(table, &old), has_xmax)?;
+        self.copy_row_to_registers(excluded, WrittenRow::Stored(table, &row), !has_xmax)?;
 
         if self.execution.passes(condition.as_slice())? {
-            self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
+            self.check_row_security(RowCheck::BeforeUpdate, table, &old)?;
             let change = self.evaluate_set_list(table, key.clone(), old, assignments)?;
             match self.update(table, change)? {
                 ModifyOutcome::Written => return Ok(true),
@@ -160,14 +160,14 @@ impl<'a> ModifyTableCall<'a, '_> {
         let search = self.conflict_search(table);
         let target = &*table.target;
         for _ in 0..MAX_ROUNDS {
-            let conflict = match search.find_cached(target, keys, &self.state.conflicts)? {
+            let conflict = match search.find_cached(target, keys, &self.state.conflict_cache)? {
                 Some(conflict) => conflict,
                 None => {
                     // The prefetched results have no answer. A request may wait, so the earlier rows take their keys
                     // and report their errors first.
-                    self.run_postponed_work()?;
-                    if self.state.locks.ahead.is_empty() {
-                        self.state.locks.note_lock_request(search.txn);
+                    self.finish_postponed_key_checks()?;
+                    if self.state.row_locks.ahead.is_empty() {
+                        self.state.row_locks.note_lock_request(search.txn);
                     }
                     self.execution.wait(search.find(target, keys))?
                 }
@@ -179,10 +179,10 @@ impl<'a> ModifyTableCall<'a, '_> {
             if keys.contains(&conflict.key)
                 || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
             {
-                self.state.conflicting_value = conflict.value.clone();
+                self.state.conflicting_row_value = conflict.value.clone();
                 return Ok(Some((conflict, row)));
             }
-            self.state.conflicts = ConflictCache::default();
+            self.state.conflict_cache = ConflictCache::default();
         }
         // Other transactions have changed the row in every attempt: give up with 40001.
         Err(restless())

@@ -29,13 +29,13 @@ use table::{
 use super::{ModifyTableCall, clause::WrittenRow, row::row_bytes};
 use crate::{
     execution::Execution,
-    operator::row_buffer::{BATCH_ROWS, borrowed_row_address},
+    operator::row_buffer::{BATCH_ROWS, borrowed_table_oid_and_key},
 };
 
 /// A statement reads its rows in batches after this many times [`kv::Client::min_run_keys`] rows.
-const BATCHING_THRESHOLD_FACTOR: usize = 2;
+const WRITE_AHEAD_THRESHOLD_FACTOR: usize = 2;
 /// The bytes of rows in a batch whose keys ascend.
-const SMALL_BATCH_BYTES: usize = 4 << 20;
+const ORDERED_BATCH_BYTES: usize = 4 << 20;
 /// The bytes of rows in an unordered batch, which is larger because its runs overlap. Also for a batch that has to show
 /// whether the transaction is large.
 const LARGE_BATCH_BYTES: usize = 24 << 20;
@@ -60,9 +60,9 @@ pub(super) struct WriteAhead {
     /// The remaining rows of the input buffer, and their unsent writes.
     next_batch: (PreparedRows, RowBatch),
     /// The writer of each table, by OID; `None` for a table that has declined.
-    writers: BTreeMap<u32, Option<RunWriter>>,
+    writers_by_table: BTreeMap<u32, Option<RunWriter>>,
     /// The buffer into which deleted rows are decoded.
-    deleted_row: Vec<Datum>,
+    deleted_row_buffer: Vec<Datum>,
 }
 
 /// Returns whether nothing in the statement can notice that rows are computed and written early.
@@ -70,14 +70,15 @@ fn can_write_ahead(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
     let effects = node.effects;
     let has_late_calls = node.returning.is_some() || node.view_checks.is_some() || effects.has_triggers;
     // The key columns must stay the same, because a row written ahead takes no other lock than its batch's.
-    let keeps_keys = node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?);
+    let keeps_keys =
+        node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key_column(node)?);
     // Writing early is noticeable if a function sees each write, or if it would reorder the volatile calls of SET with
     // later calls.
     let is_noticeable = effects.is_observed || (effects.is_volatile && has_late_calls);
     Ok(keeps_keys
         && matches!(node.old_row, OldRow::Stored { .. })
         && !is_noticeable
-        && super::takes_no_locks(node, plan))
+        && super::inputs_take_no_locks(node, plan))
 }
 
 /// Returns the key and the stored value of the current input row. They are empty if it has no stored row.
@@ -94,36 +95,41 @@ impl ModifyTableCall<'_, '_> {
     pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
         let node = self.node;
         let txn = self.session.reader.main();
-        let is_due = self.state.row_number >= (BATCHING_THRESHOLD_FACTOR * txn.client().min_run_keys()) as u64;
-        if is_due && self.state.is_only_write && !txn.is_speculating() && can_write_ahead(node, self.execution.plan)? {
+        let is_due = self.state.input_row_count >= (WRITE_AHEAD_THRESHOLD_FACTOR * txn.client().min_run_keys()) as u64;
+        if is_due
+            && self.state.is_only_writing_node
+            && !txn.is_speculating()
+            && can_write_ahead(node, self.execution.plan)?
+        {
             self.state.write_ahead = Some(Box::default());
-            self.write_ahead().next_batch = self.prepare_batch();
+            self.write_ahead_state().next_batch = self.prepare_write_batch();
         }
         Ok(())
     }
 
     /// Returns how many rows are read ahead for ordinary locks. Writing ahead can begin only after such a batch.
-    pub(super) fn lock_batch_rows(&self) -> usize {
+    pub(super) fn lock_batch_size(&self) -> usize {
         let min_keys = self.session.reader.main().client().min_run_keys();
-        BATCH_ROWS.min(BATCHING_THRESHOLD_FACTOR * min_keys)
+        BATCH_ROWS.min(WRITE_AHEAD_THRESHOLD_FACTOR * min_keys)
     }
 
-    fn write_ahead(&mut self) -> &mut WriteAhead {
+    fn write_ahead_state(&mut self) -> &mut WriteAhead {
         self.state.write_ahead.get_or_insert_default()
     }
 
     /// Writes the next batch, and reads the one after it meanwhile.
-    pub(super) fn advance_batch(&mut self) -> SqlResult<()> {
-        let (mut rows, batch) = std::mem::take(&mut self.write_ahead().next_batch);
+    pub(super) fn send_and_prepare_batches(&mut self) -> SqlResult<()> {
+        let (mut rows, batch) = std::mem::take(&mut self.write_ahead_state().next_batch);
         // Index entries are collected over many batches. Write them out once they take too much memory.
-        let entry_bytes: usize = self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum();
+        let entry_bytes: usize =
+            self.write_ahead_state().writers_by_table.values().flatten().map(RunWriter::buffered_bytes).sum();
         if entry_bytes > MAX_BUFFERED_INDEX_ENTRY_BYTES {
-            self.finish_index_entries()?;
+            self.flush_index_entries()?;
         }
 
         let is_worth_sending = !batch.is_empty() && self.is_batch_worth_sending(&rows);
         let batch_in_flight = if is_worth_sending { Some(self.send_batch(batch)?) } else { None };
-        self.write_ahead().next_batch = self.prepare_batch();
+        self.write_ahead_state().next_batch = self.prepare_write_batch();
 
         // The rows that the stores have skipped, or all if none was sent, go through the ordinary steps.
         let txn = self.session.reader.main();
@@ -136,7 +142,7 @@ impl ModifyTableCall<'_, '_> {
                 row.is_written = false;
             }
         }
-        self.write_ahead().current_rows = rows;
+        self.write_ahead_state().current_rows = rows;
         Ok(())
     }
 
@@ -169,21 +175,21 @@ impl ModifyTableCall<'_, '_> {
     /// Starts sending a batch of row writes to the stores, after all earlier writes. Does not wait for the reply.
     fn send_batch(&mut self, batch: RowBatch) -> SqlResult<RowBatchInFlight> {
         let txn = self.session.reader.main();
-        self.spill_buffer()?;
+        self.flush_write_buffer()?;
         // From here on a conflict is resolved for its row, instead of by running the whole statement again.
         self.state.is_optimistic = false;
         self.execution.wait(async { batch.send(txn, txn.read_ts().await?).await })
     }
 
     /// Checks the rows that were written in the ordinary way, and sends them to the stores.
-    fn spill_buffer(&mut self) -> SqlResult<()> {
-        self.finish_updates()?;
-        self.verify_keys(self.state.is_optimistic)?;
+    fn flush_write_buffer(&mut self) -> SqlResult<()> {
+        self.finish_postponed_updates()?;
+        self.verify_unique_keys(self.state.is_optimistic)?;
         self.execution.wait(self.session.spill())
     }
 
     /// Appends rows to the input buffer, and computes their writes. An error waits in the buffer for its turn.
-    fn prepare_batch(&mut self) -> (PreparedRows, RowBatch) {
+    fn prepare_write_batch(&mut self) -> (PreparedRows, RowBatch) {
         let input = &self.node.input;
         let mut rows = PreparedRows::new();
         let mut batch = RowBatch::default();
@@ -192,15 +198,15 @@ impl ModifyTableCall<'_, '_> {
         let mut seen_keys = may_repeat.then(HashSet::new);
         let mut bytes = 0;
         // Unless locks may be stored early, a batch must be large enough to show that the transaction is large.
-        let mut max_bytes = if self.may_store_locks_early() { SMALL_BATCH_BYTES } else { LARGE_BATCH_BYTES };
+        let mut max_bytes = if self.may_store_locks_early() { ORDERED_BATCH_BYTES } else { LARGE_BATCH_BYTES };
 
         while bytes < max_bytes
-            && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
+            && let Some(input_bytes) = self.state.input_buffer.read_ahead(input, self.execution)
         {
-            let row = match self.prepare_row(rows.len(), &mut batch, &mut seen_keys) {
+            let row = match self.prepare_row_write(rows.len(), &mut batch, &mut seen_keys) {
                 Ok(row) => row,
                 Err(error) => {
-                    self.state.rows.fail_last(input, error);
+                    self.state.input_buffer.fail_last(input, error);
                     break;
                 }
             };
@@ -214,34 +220,35 @@ impl ModifyTableCall<'_, '_> {
             rows.push_back(row);
         }
 
-        self.state.rows.end_read_ahead(input, self.execution);
+        self.state.input_buffer.end_read_ahead(input, self.execution);
         (rows, batch)
     }
 
     /// Computes the write of the current input row, and adds it to `batch` if it needs nothing but its run lock.
-    fn prepare_row(
+    fn prepare_row_write(
         &mut self,
         position: usize,
         batch: &mut RowBatch,
         seen_keys: &mut Option<HashSet<Bytes>>,
     ) -> SqlResult<Option<PreparedRow>> {
         let OldRow::Stored { row: identity, value, .. } = &self.node.old_row else { return Ok(None) };
-        let address = borrowed_row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key));
+        let address =
+            borrowed_table_oid_and_key(self.execution.get(identity.table_oid), self.execution.get(identity.key));
         let Some((oid, key)) = address.filter(|(_, key)| !is_dead(key)) else { return Ok(None) };
 
         // A join may reach a row twice. The second time is left to the ordinary steps, which handle that.
         let is_first = seen_keys.as_mut().is_none_or(|seen_keys| seen_keys.insert(Bytes::copy_from_slice(key)));
-        let table = self.result_table(oid)?;
-        let may_write = is_first && self.run_writer(&table).is_some();
+        let table = self.open_result_table(oid)?;
+        let may_write = is_first && self.write_ahead_writer(&table).is_some();
 
         let Some(WriteCommand::Update(assignments)) = self.node.actions.first().map(|action| &action.command) else {
             // This is a DELETE.
-            let is_written = may_write && batch.push(position, self.old_key(), None);
+            let is_written = may_write && batch.push(position, self.old_row_key(), None);
             return Ok(Some(PreparedRow { table, update: None, is_written }));
         };
 
-        let key = Bytes::copy_from_slice(self.old_key());
-        let old = self.stored_row(&table, &key, *value)?;
+        let key = Bytes::copy_from_slice(self.old_row_key());
+        let old = self.decode_stored_row(&table, &key, *value)?;
         let mut change = self.evaluate_set_list(&table, key, old, assignments)?;
         // A row that fails a check, or leaves its partition, meets that again in the ordinary steps.
         let new_value = if may_write { self.check_and_encode_update(&table, &mut change).ok().flatten() } else { None };
@@ -250,25 +257,25 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Returns the key of the current input row.
-    fn old_key(&self) -> &[u8] {
+    fn old_row_key(&self) -> &[u8] {
         stored_key_and_value(self.node, self.execution).0
     }
 
     /// Completes and checks an updated row. Returns its stored value, unless one of its unique keys changes.
     fn check_and_encode_update(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<Option<Bytes>> {
-        self.check_policy(RowCheck::BeforeUpdate, table, &change.old)?;
-        self.compute_generated(table, &mut change.row)?;
-        self.check_policy(RowCheck::Updated, table, &change.row)?;
+        self.check_row_security(RowCheck::BeforeUpdate, table, &change.old)?;
+        self.compute_generated_columns(table, &mut change.row)?;
+        self.check_row_security(RowCheck::Updated, table, &change.row)?;
         table.target.check_row(&change.row, self.execution.runtime)?;
 
-        match self.run_writer(table) {
+        match self.write_ahead_writer(table) {
             Some(writer) if writer.keeps_keys(change) => writer.encode_value(&change.row).map(Some),
             _ => Ok(None),
         }
     }
 
     /// Returns the writer for `table`, and creates it on first use. `None` if its rows cannot be written ahead.
-    fn run_writer(&mut self, table: &ResultTable) -> Option<&mut RunWriter> {
+    fn write_ahead_writer(&mut self, table: &ResultTable) -> Option<&mut RunWriter> {
         let reader = &self.session.reader;
         let constraints = &self.session.constraints;
         let new_writer = || {
@@ -279,7 +286,7 @@ impl ModifyTableCall<'_, '_> {
             }
             RunWriter::new(txn, Arc::clone(&table.target), &constraints.locking, &constraints.spill)
         };
-        self.write_ahead().writers.entry(table.oid).or_insert_with(new_writer).as_mut()
+        self.write_ahead_state().writers_by_table.entry(table.oid).or_insert_with(new_writer).as_mut()
     }
 
     /// Runs the steps that follow the write of the current input row.
@@ -288,8 +295,9 @@ impl ModifyTableCall<'_, '_> {
         let runtime = self.execution.runtime;
         let backend = self.execution.backend;
         let write_ahead = self.state.write_ahead.as_mut().expect("a written row was written ahead");
-        let writer = write_ahead.writers.get_mut(&table.oid).and_then(Option::as_mut).expect("its table has a writer");
-        let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row);
+        let writer =
+            write_ahead.writers_by_table.get_mut(&table.oid).and_then(Option::as_mut).expect("its table has a writer");
+        let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row_buffer);
 
         match &update {
             Some(change) => writer.update_entries(change, runtime)?,
@@ -307,8 +315,8 @@ impl ModifyTableCall<'_, '_> {
 
         // The writer's buffer of index entries is full. Move them out, after the transaction's earlier writes.
         if writer.is_full() {
-            self.spill_buffer()?;
-            if let Some(writer) = self.run_writer(&table) {
+            self.flush_write_buffer()?;
+            if let Some(writer) = self.write_ahead_writer(&table) {
                 backend.wait(writer.make_room())??;
             }
         }
@@ -321,23 +329,26 @@ impl ModifyTableCall<'_, '_> {
         let buffered_bytes = 0;
         self.count_written_row(&table, operation, buffered_bytes)?;
         let is_move = false;
-        self.queue_events(&table, operation, [Some(old), new], is_move)?;
-        self.finish_row(Some(WrittenRow::Old(&table, old)), new.map(|row| WrittenRow::Stored(&table, row)))?;
+        self.queue_after_row_events(&table, operation, [Some(old), new], is_move)?;
+        self.check_view_and_compute_returning(
+            Some(WrittenRow::Old(&table, old)),
+            new.map(|row| WrittenRow::Stored(&table, row)),
+        )?;
 
-        self.write_ahead().deleted_row = deleted_row;
+        self.write_ahead_state().deleted_row_buffer = deleted_row;
         Ok(())
     }
 
     /// Writes the index entries that are still waiting.
-    pub(super) fn finish_index_entries(&mut self) -> SqlResult<()> {
+    pub(super) fn flush_index_entries(&mut self) -> SqlResult<()> {
         // Sending a batch flushes the write buffer. Without a flush, no batch was sent and no entry waits.
         if self.state.write_ahead.is_none() || !self.session.reader.main().has_spilled() {
             return Ok(());
         }
 
-        self.spill_buffer()?;
+        self.flush_write_buffer()?;
         let backend = self.execution.backend;
-        for writer in self.write_ahead().writers.values_mut().flatten() {
+        for writer in self.write_ahead_state().writers_by_table.values_mut().flatten() {
             backend.wait(writer.finish())??;
         }
         Ok(())

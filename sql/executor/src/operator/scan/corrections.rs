@@ -25,13 +25,13 @@ pub(super) struct OrderedRow {
 
 pub(super) struct CorrectionMerge {
     corrections: RowCorrections,
-    target: Arc<Target>,
+    target_table: Arc<Target>,
     /// The old row versions to merge into the scan, sorted by index key. The snapshot must see them, but a storage read
     /// misses them, for example because this transaction has reused their keys.
     old_versions: Vec<OrderedRow>,
     /// The key ranges that the scan has not finished, in scan order. Each has the rows of `old_versions` that fall into
     /// it and have not been moved to `merged_rows` yet.
-    spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
+    pending_ranges: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
     /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
     merged_rows: VecDeque<OrderedRow>,
 }
@@ -60,9 +60,9 @@ impl CorrectionMerge {
 
         Ok(Some(Box::new(CorrectionMerge {
             corrections,
-            target,
+            target_table: target,
             old_versions,
-            spans: VecDeque::new(),
+            pending_ranges: VecDeque::new(),
             merged_rows: VecDeque::new(),
         })))
     }
@@ -90,13 +90,19 @@ impl CorrectionMerge {
             let rows = rest[..rest.partition_point(|row| range.contains(&row.index_key))].iter().cloned();
             (range, if is_backward(node) { rows.rev().collect() } else { rows.collect() })
         };
-        self.spans = ranges.into_iter().map(with_rows).collect();
+        self.pending_ranges = ranges.into_iter().map(with_rows).collect();
         self.merged_rows.clear();
         Ok(())
     }
 
     /// Adds the index cursor's next row to the merged output, after any rows of `old_versions` that sort before it.
-    pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
+    pub(super) fn push_scanned_row(
+        &mut self,
+        node: &Scan,
+        key: &[u8],
+        value: &[u8],
+        execution: &Execution,
+    ) -> SqlResult<()> {
         // Storage may also return rows that the snapshot must not see.
         if self.corrections.hides(key) {
             return Ok(());
@@ -104,17 +110,17 @@ impl CorrectionMerge {
 
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        let index_key = index_key_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
+        let index_key = index_key_of(node, &self.target_table, &key, &value, execution)?.unwrap_or_default();
 
         // The cursor has passed all ranges before the one with this row, and that range up to the row.
-        while let Some((range, rows)) = self.spans.front_mut() {
+        while let Some((range, rows)) = self.pending_ranges.front_mut() {
             if range.contains(&index_key) {
                 let count = rows.partition_point(|row| (row.index_key <= index_key) != is_backward(node));
                 self.merged_rows.extend(rows.drain(..count));
                 break;
             }
             self.merged_rows.append(rows);
-            self.spans.pop_front();
+            self.pending_ranges.pop_front();
         }
 
         self.merged_rows.push_back(OrderedRow { index_key, key, value });
@@ -123,14 +129,14 @@ impl CorrectionMerge {
 
     /// Queues the remaining rows of `old_versions` for output, once the index cursor has ended. Returns whether any
     /// rows are left to output.
-    pub(super) fn finish(&mut self) -> bool {
-        self.merged_rows.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
+    pub(super) fn queue_remaining_versions(&mut self) -> bool {
+        self.merged_rows.extend(self.pending_ranges.drain(..).flat_map(|(_, rows)| rows));
         !self.merged_rows.is_empty()
     }
 
     /// Returns the next row of the merged output. Returns `None` if the index cursor must advance first, because the
     /// cursor's next row may sort earlier.
-    pub(super) fn pop(&mut self) -> Option<OrderedRow> {
+    pub(super) fn pop_merged_row(&mut self) -> Option<OrderedRow> {
         self.merged_rows.pop_front()
     }
 }

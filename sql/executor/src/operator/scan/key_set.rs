@@ -23,7 +23,7 @@ use table::{
     spill::Sorter,
 };
 
-use super::{count_scan, cursor_of, txn_of};
+use super::{count_scan_in_statistics, cursor_over_spans, txn_of};
 use crate::execution::{Execution, NodeRef};
 
 /// An index intersection starts from an input that matches few rows. To find one, it reads each input up to the first
@@ -32,21 +32,21 @@ const INTERSECTION_PROBE_KEY_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 
 /// Fetching a row costs about as much as reading this many index entries.
 const ROW_FETCH_COST_IN_INDEX_ENTRIES: usize = 8;
 /// Fewer keys than this are never read as a range.
-const MIN_RANGE_KEYS: usize = 256;
+const MIN_KEYS_PER_RANGE_READ: usize = 256;
 /// The maximum number of keys in one range. The statement cannot be cancelled while they are counted.
-const MAX_RANGE_KEYS: usize = 1 << 18;
+const MAX_KEYS_PER_RANGE_READ: usize = 1 << 18;
 
 /// A callback that receives a row key, and returns whether it wants more.
-type KeySink<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
+type RowKeyCallback<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
 
 pub(super) struct SortedRowKeys {
     sorter: Sorter,
     /// The lowest key that no cursor has covered; `None` at the end.
     next_key: Option<Vec<u8>>,
-    batch_rows: usize,
-    allows_ranges: bool,
+    next_fetch_rows: usize,
+    may_read_as_range: bool,
     /// If the current cursor reads a range: the length of the set's keys in it, and their ascending last numbers.
-    range_keys: Option<(usize, VecDeque<u32>)>,
+    range_key_suffixes: Option<(usize, VecDeque<u32>)>,
 }
 
 impl SortedRowKeys {
@@ -58,7 +58,7 @@ impl SortedRowKeys {
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let mut counted_indexes = Vec::new();
-        count_scans(&node, &spans, &mut counted_indexes, execution);
+        count_index_scans(&node, &spans, &mut counted_indexes, execution);
 
         // Sorting puts the keys in storage order, and makes duplicates adjacent.
         let mut sorter = Sorter::new(&execution.state.spill, None);
@@ -67,7 +67,13 @@ impl SortedRowKeys {
         // At SERIALIZABLE the rows between the keys would count as read, and could cause conflicts.
         let allows_ranges = KeySet::may_read_ranges(&node.table) && !txn_of(node, execution).is_serializable();
         let next_key = sorter.read()?.map(|(key, _)| key.to_vec());
-        Ok(SortedRowKeys { sorter, next_key, batch_rows, allows_ranges, range_keys: None })
+        Ok(SortedRowKeys {
+            sorter,
+            next_key,
+            next_fetch_rows: batch_rows,
+            may_read_as_range: allows_ranges,
+            range_key_suffixes: None,
+        })
     }
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
@@ -83,39 +89,39 @@ impl SortedRowKeys {
             }
             buffer.extend_from_slice(key);
             keys.push(buffer.split().freeze());
-            self.advance()?;
+            self.advance_to_distinct_key()?;
         }
 
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
         // Only the first fetch is sized for the consumer's limit. Later ones take full batches.
-        let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
-        let is_range = self.allows_ranges
-            && keys.len() >= MIN_RANGE_KEYS
+        let batch_rows = std::mem::replace(&mut self.next_fetch_rows, MAX_BATCH_ROWS);
+        let is_range = self.may_read_as_range
+            && keys.len() >= MIN_KEYS_PER_RANGE_READ
             && are_keys_dense(first, last, keys.len())
             && keys.iter().all(|key| key.len() == first.len());
         if !is_range {
-            self.range_keys = None;
+            self.range_key_suffixes = None;
             return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
         }
 
         // The keys lie close together. Extend the range over further keys for as long as it stays dense.
         let mut last = last.to_vec();
         let mut numbers = VecDeque::from_iter(keys.iter().map(|key| key_suffix_u32(key)));
-        while numbers.len() < MAX_RANGE_KEYS
+        while numbers.len() < MAX_KEYS_PER_RANGE_READ
             && let Some(key) = self.next_key.as_ref().filter(|key| are_keys_dense(first, key, numbers.len() + 1))
         {
             last.clone_from(key);
             numbers.push_back(key_suffix_u32(key));
-            self.advance()?;
+            self.advance_to_distinct_key()?;
         }
 
-        self.range_keys = Some((first.len(), numbers));
+        self.range_key_suffixes = Some((first.len(), numbers));
         Ok(Some(IndexCursor::of_ranges(vec![KeyRange::new(first.clone(), prefix_end(&last))], batch_rows)))
     }
 
     /// Returns whether the current cursor's next row, which has this key, is in the set.
     pub(super) fn contains(&mut self, key: &[u8]) -> bool {
-        let Some((key_len, numbers)) = &mut self.range_keys else { return true };
+        let Some((key_len, numbers)) = &mut self.range_key_suffixes else { return true };
         if key.len() != *key_len {
             return false;
         }
@@ -127,7 +133,7 @@ impl SortedRowKeys {
     }
 
     /// Moves `next_key` to the next distinct key.
-    fn advance(&mut self) -> SqlResult<()> {
+    fn advance_to_distinct_key(&mut self) -> SqlResult<()> {
         while let Some(current) = &mut self.next_key {
             match self.sorter.read()? {
                 Some((key, _)) if *key == **current => {}
@@ -156,23 +162,23 @@ fn are_keys_dense(first: &[u8], last: &[u8], count: usize) -> bool {
 }
 
 /// Counts one scan of each index used, for the statistics views.
-fn count_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Option<u32>>, execution: &Execution) {
+fn count_index_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Option<u32>>, execution: &Execution) {
     let mut count = |index: Option<&IndexCodec>| {
         let id = index.map(|index| index.descriptor.id);
         if !counted_indexes.contains(&id) {
             counted_indexes.push(id);
             let is_unbounded = false;
-            count_scan(node, index, is_unbounded, execution);
+            count_scan_in_statistics(node, index, is_unbounded, execution);
         }
     };
     match spans {
         KeySpans::Index(index, _) => count(index.as_deref()),
         KeySpans::Cells(index, ..) => count(Some(&**index)),
         KeySpans::Locators(_) => {}
-        KeySpans::AtLeast(_, part) => count_scans(node, part, counted_indexes, execution),
+        KeySpans::AtLeast(_, part) => count_index_scans(node, part, counted_indexes, execution),
         KeySpans::And(parts) | KeySpans::Or(parts) => {
             for part in parts {
-                count_scans(node, part, counted_indexes, execution);
+                count_index_scans(node, part, counted_indexes, execution);
             }
         }
     }
@@ -184,18 +190,20 @@ fn visit_row_keys(
     node: NodeRef<Scan>,
     spans: &KeySpans,
     execution: &mut Execution,
-    sink: KeySink<'_>,
+    sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     match spans {
         KeySpans::Index(None, Spans::Keys(keys)) => try_all(keys, |key| sink(key)),
-        KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), None, execution, sink),
-        KeySpans::Cells(index, spans, area) => {
-            visit_index(node, Some(&**index), spans.clone(), Some(area), execution, sink)
+        KeySpans::Index(index, spans) => {
+            visit_index_row_keys(node, index.as_deref(), spans.clone(), None, execution, sink)
         }
-        KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
+        KeySpans::Cells(index, spans, area) => {
+            visit_index_row_keys(node, Some(&**index), spans.clone(), Some(area), execution, sink)
+        }
+        KeySpans::Locators(locators) => visit_ctid_row_keys(node, locators, execution, sink),
         KeySpans::AtLeast(count, part) => visit_repeated_keys(node, *count, part, execution, sink),
         KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
-        KeySpans::And(parts) => match intersect(node, parts, execution)? {
+        KeySpans::And(parts) => match intersect_index_searches(node, parts, execution)? {
             Some(keys) => try_all(keys, |key| sink(&key)),
             // Every search finds many rows. Any one of them will do, because the filter rechecks the others.
             None => try_all(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
@@ -219,7 +227,7 @@ fn visit_repeated_keys(
     count: usize,
     part: &KeySpans,
     execution: &mut Execution,
-    sink: KeySink<'_>,
+    sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     // Sorting makes equal keys adjacent, so that they can be counted.
     let mut sorter = Sorter::new(&execution.state.spill, None);
@@ -243,15 +251,15 @@ fn visit_repeated_keys(
 
 /// Passes to `sink` the row key of each entry in `spans` of `index`, or of the primary key if that is `None`. With
 /// `area`, the entries of a spatial index that it does not admit are skipped.
-fn visit_index(
+fn visit_index_row_keys(
     node: NodeRef<Scan>,
     index: Option<&IndexCodec>,
     spans: Spans,
     area: Option<&SearchArea>,
     execution: &mut Execution,
-    sink: KeySink<'_>,
+    sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
-    let mut cursor = [cursor_of(spans, FIRST_BATCH_ROWS)];
+    let mut cursor = [cursor_over_spans(spans, FIRST_BATCH_ROWS)];
     let mut row_key = BytesMut::new();
     let mut entry_bytes = 0;
     loop {
@@ -287,11 +295,11 @@ fn visit_index(
 /// Passes to `sink` the storage keys of the rows with the given `ctid`s. A `ctid` is a hash, so it takes a full table
 /// scan to find one that this statement did not compute. A second such scan caches every row's `ctid`, so no third is
 /// needed.
-fn visit_locators(
+fn visit_ctid_row_keys(
     node: NodeRef<Scan>,
     locators: &[Locator],
     execution: &mut Execution,
-    sink: KeySink<'_>,
+    sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     let table = &node.table;
     // First serve the `ctid`s whose keys this statement has recorded.
@@ -342,7 +350,7 @@ fn visit_locators(
 
 /// Intersects the index searches `parts`. It starts with a search that finds few rows, and skips any other search that
 /// is too costly to read, so the result may have extra keys. Returns `None` if every search finds many rows.
-fn intersect(
+fn intersect_index_searches(
     node: NodeRef<Scan>,
     parts: &[KeySpans],
     execution: &mut Execution,

@@ -40,7 +40,7 @@ struct PrefetchHint {
     /// The serialized values of the outer row's columns, which identify the rescan when it starts.
     outer_values: SmallVec<[u8; 24]>,
     /// The error from evaluating the rescan's index bounds, if any. It is raised only if the rescan takes place.
-    error: Option<Box<SqlError>>,
+    deferred_error: Option<Box<SqlError>>,
 }
 
 #[derive(Default)]
@@ -52,9 +52,9 @@ pub(super) struct ScanState {
     /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
     /// new batch, and first clears the queue.
     is_prefetch_queue_used: bool,
-    outer_values: Vec<u8>,
+    outer_values_buffer: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
-    row_keys: Option<Box<SortedRowKeys>>,
+    bitmap_row_keys: Option<Box<SortedRowKeys>>,
     /// For a scan of a vector index: the search that supplies the keys for `cursor`.
     vector_search: Option<Box<VectorSearch>>,
     /// For a scan of a spatial index by distance: the search that supplies the rows for `cursor`.
@@ -63,11 +63,11 @@ pub(super) struct ScanState {
     /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
     sampler: Option<Sampler>,
-    output: Option<ScanProjection>,
-    corrections: Option<Box<CorrectionMerge>>,
-    row_bytes: usize,
+    projection: Option<ScanProjection>,
+    correction_merge: Option<Box<CorrectionMerge>>,
+    estimated_row_bytes: usize,
     /// For a full scan that has not ended: the count of its rows for `seq_tup_read`.
-    scan_counter: Option<ScanCounter>,
+    seq_scan_counter: Option<ScanCounter>,
 }
 
 impl Operator for ScanState {
@@ -76,20 +76,20 @@ impl Operator for ScanState {
     fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
         // The corrections are loaded once, by the first run. A search by distance loads its own.
-        if self.output.is_none() && !matches!(node.access, Access::Nearest(_)) {
-            self.corrections = CorrectionMerge::new(&node, execution)?;
+        if self.projection.is_none() && !matches!(node.access, Access::Nearest(_)) {
+            self.correction_merge = CorrectionMerge::new(&node, execution)?;
         }
-        let output = self.output.get_or_insert_with(|| ScanProjection::new(&node, self.corrections.is_some()));
+        let output = self.projection.get_or_insert_with(|| ScanProjection::new(&node, self.correction_merge.is_some()));
         output.restart();
-        if let Some(merge) = &mut self.corrections {
+        if let Some(merge) = &mut self.correction_merge {
             merge.rescan(&node, execution)?;
         }
         if let Some(sample) = &node.sample {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
         }
 
-        self.row_keys = None;
-        self.scan_counter = None;
+        self.bitmap_row_keys = None;
+        self.seq_scan_counter = None;
         let batch_rows = first_batch_rows(&node, demand);
         self.cursor = match &node.access {
             Access::Index(scan) => self.start_index_scan(node, scan, batch_rows, execution)?,
@@ -101,28 +101,28 @@ impl Operator for ScanState {
 
     fn next(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
-            if self.corrections.is_some() && self.next_merged(&node, execution)? {
+            if self.correction_merge.is_some() && self.next_corrected_row(&node, execution)? {
                 return Ok(true);
             }
 
             let step = self.cursor.step();
-            if let (Step::Row(..), Some(counter)) = (&step, &mut self.scan_counter) {
+            if let (Step::Row(..), Some(counter)) = (&step, &mut self.seq_scan_counter) {
                 counter.rows += 1;
             }
 
             match step {
                 // A cursor that reads a key set as a range also returns the rows between its keys.
-                Step::Row(key, _) if self.row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
-                // The merge returns this row later, through `next_merged`.
-                Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
-                    merge.push(&node, key, value, execution)?
+                Step::Row(key, _) if self.bitmap_row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
+                // The merge returns this row later, through `next_corrected_row`.
+                Step::Row(key, value) if let Some(merge) = &mut self.correction_merge => {
+                    merge.push_scanned_row(&node, key, value, execution)?
                 }
                 Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.is_sampled(key)) => {}
                 Step::Row(key, value) => {
                     if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) {
                         execution.set(scan.distance.column, nearest.distance_of(key));
                     }
-                    if let Some(output) = &mut self.output
+                    if let Some(output) = &mut self.projection
                         && output.decode_and_filter(&node, key, value, self.skips_last_condition, execution)?
                     {
                         return Ok(true);
@@ -132,7 +132,7 @@ impl Operator for ScanState {
                 Step::Pending => self.fetch_batch(node, execution)?,
                 // The cursor has ended. A search by distance or a key set may supply another.
                 Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) => {
-                    let needs_rows = !self.output.as_ref().is_some_and(ScanProjection::reads_only_key);
+                    let needs_rows = !self.projection.as_ref().is_some_and(ScanProjection::reads_only_key);
                     let Some(cursor) = nearest.cursor_for_next_rows(node, scan, needs_rows, execution)? else {
                         return Ok(false);
                     };
@@ -142,15 +142,20 @@ impl Operator for ScanState {
                     let Some(cursor) = search.cursor_for_next_rows(node, scan, execution)? else { return Ok(false) };
                     self.cursor = cursor;
                 }
-                Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.cursor_for_next_rows())? {
-                    Some(cursor) => self.cursor = cursor,
-                    // The old row versions that sort after the last stored row are still to be returned.
-                    None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
-                    None => {
-                        self.scan_counter = None;
-                        return Ok(false);
+                Step::End => {
+                    match self.bitmap_row_keys.as_mut().map_or(Ok(None), |keys| keys.cursor_for_next_rows())? {
+                        Some(cursor) => self.cursor = cursor,
+                        // The old row versions that sort after the last stored row are still to be returned.
+                        None if self
+                            .correction_merge
+                            .as_mut()
+                            .is_some_and(|merge| merge.queue_remaining_versions()) => {}
+                        None => {
+                            self.seq_scan_counter = None;
+                            return Ok(false);
+                        }
                     }
-                },
+                }
             }
             execution.tick()?;
         }
@@ -176,9 +181,12 @@ impl Operator for ScanState {
         };
 
         // The outer row's values let the rescan find its cursor in the queue.
-        self.outer_values.clear();
-        execution.serialize(&node.header.outer_columns, &mut self.outer_values);
-        self.prefetch_hints.push_back(PrefetchHint { outer_values: SmallVec::from_slice(&self.outer_values), error });
+        self.outer_values_buffer.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
+        self.prefetch_hints.push_back(PrefetchHint {
+            outer_values: SmallVec::from_slice(&self.outer_values_buffer),
+            deferred_error: error,
+        });
         self.prefetched_cursors.push_back(cursor);
     }
 }
@@ -194,9 +202,9 @@ impl ScanState {
     ) -> SqlResult<IndexCursor> {
         let is_primary_key = scan.bounds.index.is_none();
         // Count the scan for the statistics views. A sequential scan also counts its rows.
-        count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
+        count_scan_in_statistics(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
         if is_primary_key && scan.is_unbounded() {
-            self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+            self.seq_scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
         }
 
         let cursor = match self.take_prefetched_cursor(node, execution) {
@@ -206,7 +214,7 @@ impl ScanState {
 
         // An UPDATE or DELETE of one row may want it locked by the request that reads it.
         if is_primary_key
-            && self.corrections.is_none()
+            && self.correction_merge.is_none()
             && let Some(key) = cursor.single_key()
             && let Some(locked_row) = read_with_lock(node, key, execution)?
         {
@@ -225,7 +233,7 @@ impl ScanState {
         execution: &mut Execution,
     ) -> SqlResult<IndexCursor> {
         let is_unbounded = false;
-        count_scan(&node, Some(&*scan.index), is_unbounded, execution);
+        count_scan_in_statistics(&node, Some(&*scan.index), is_unbounded, execution);
         match scan.definition {
             NearestIndex::Vector(index) => {
                 let search = VectorSearch::new(&node, scan, index, demand, batch_rows, execution)?;
@@ -254,24 +262,24 @@ impl ScanState {
 
         let spans = set.resolve(&node.table, execution).map_err(|error| execution.subplan_error_or(error))?;
         if let Some(spans) = spans {
-            self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, batch_rows, execution)?));
+            self.bitmap_row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, batch_rows, execution)?));
             return Ok(IndexCursor::default());
         }
 
         let is_unbounded = true;
-        count_scan(&node, None, is_unbounded, execution);
-        self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+        count_scan_in_statistics(&node, None, is_unbounded, execution);
+        self.seq_scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
         Ok(IndexCursor::of_ranges(vec![node.table.rows()], batch_rows))
     }
 
-    /// Loads the next row that passes the filter, for a scan that merges old row versions (`corrections`) into the
+    /// Loads the next row that passes the filter, for a scan that merges old row versions (`correction_merge`) into the
     /// index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
-    fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
-        let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
+    fn next_corrected_row(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
+        let (Some(merge), Some(output)) = (&mut self.correction_merge, &mut self.projection) else { return Ok(false) };
         // The merged rows include old versions that the index search has not tested, so the whole filter applies.
         let skips_last_condition = false;
-        while let Some(row) = merge.pop() {
+        while let Some(row) = merge.pop_merged_row() {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
                 && output.decode_and_filter(node, &row.key, &row.value, skips_last_condition, execution)?
             {
@@ -289,16 +297,17 @@ impl ScanState {
         }
         self.is_prefetch_queue_used = true;
 
-        self.outer_values.clear();
-        execution.serialize(&node.header.outer_columns, &mut self.outer_values);
-        let skipped_rescans = self.prefetch_hints.iter().position(|hint| *hint.outer_values == *self.outer_values)?;
+        self.outer_values_buffer.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
+        let skipped_rescans =
+            self.prefetch_hints.iter().position(|hint| *hint.outer_values == *self.outer_values_buffer)?;
         for _ in 0..skipped_rescans {
             self.prefetch_hints.pop_front();
             self.prefetched_cursors.pop_front();
         }
 
         let (hint, cursor) = self.prefetch_hints.pop_front().zip(self.prefetched_cursors.pop_front())?;
-        match hint.error {
+        match hint.deferred_error {
             Some(error) => Some(Err(*error)),
             None => Some(Ok(cursor)),
         }
@@ -307,7 +316,7 @@ impl ScanState {
     /// Reads the next rows for `cursor` from storage, and in the same request those of the prefetched cursors.
     #[inline(never)]
     fn fetch_batch(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
-        let is_index_only = self.output.as_ref().is_some_and(ScanProjection::is_index_only);
+        let is_index_only = self.projection.as_ref().is_some_and(ScanProjection::is_index_only);
         // `rows_of` is the secondary index whose entries must be followed to their table rows, if any.
         let (rows_of, reverse) = match &node.access {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
@@ -320,12 +329,13 @@ impl ScanState {
             if read.fill_from_cache(&mut self.cursor) {
                 return Ok(());
             }
-            return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.row_bytes));
+            return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.estimated_row_bytes));
         }
 
         // The current cursor joins the queue for the request, because `fill` takes one slice.
         self.prefetched_cursors.push_front(std::mem::take(&mut self.cursor));
-        let result = execution.wait(read.fill(self.prefetched_cursors.make_contiguous(), &mut self.row_bytes));
+        let result =
+            execution.wait(read.fill(self.prefetched_cursors.make_contiguous(), &mut self.estimated_row_bytes));
         self.cursor = self.prefetched_cursors.pop_front().unwrap_or_default();
         result
     }
@@ -378,12 +388,12 @@ fn open_cursor(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlR
     }
 
     if filters.is_empty() {
-        return Ok(cursor_of(spans, rows).merging(scan.merged_shards()));
+        return Ok(cursor_over_spans(spans, rows).merging(scan.merged_shards()));
     }
-    Ok(cursor_of(spans, rows).with_filters(filters))
+    Ok(cursor_over_spans(spans, rows).with_filters(filters))
 }
 
-fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {
+fn cursor_over_spans(spans: Spans, rows: usize) -> IndexCursor {
     match spans {
         Spans::Keys(keys) => IndexCursor::of_keys(keys, rows),
         Spans::Ranges(ranges) => IndexCursor::of_ranges(ranges, rows),
@@ -403,7 +413,7 @@ fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
 }
 
 /// Counts a scan for `seq_scan` or `idx_scan` in the statistics views.
-fn count_scan(node: &Scan, index: Option<&IndexCodec>, is_unbounded: bool, execution: &Execution) {
+fn count_scan_in_statistics(node: &Scan, index: Option<&IndexCodec>, is_unbounded: bool, execution: &Execution) {
     let oid = match index {
         Some(index) => oids::of(index.descriptor.id),
         None if is_unbounded => oids::of(node.table.id),

@@ -30,15 +30,15 @@ use super::txn_of;
 use crate::execution::{Demand, Execution, NodeRef};
 
 /// The factor by which each round asks for more entries than the one before.
-const ROUND_GROWTH_FACTOR: usize = 4;
+const CANDIDATE_GROWTH_FACTOR: usize = 4;
 /// The maximum number of entries that a round asks for. Beyond that, sorting all entries is about as fast.
 const MAX_CANDIDATES: usize = 4096;
 /// The breadth of a search that compares all nodes of a graph.
 const EXHAUSTIVE_SEARCH_BREADTH: u32 = u32::MAX;
 /// The size of a store's response, in bytes. A round's entries must fit into one.
-const PAGE_BYTES: u64 = 4 << 20;
+const RESPONSE_PAGE_BYTES: u64 = 4 << 20;
 /// The maximum number of regions that are searched at the same time.
-const PARALLEL_REGIONS: usize = 16;
+const MAX_PARALLEL_REGIONS: usize = 16;
 /// The maximum number of sorted row keys passed to one cursor.
 const MAX_KEYS_PER_CURSOR: usize = 1024;
 
@@ -60,7 +60,7 @@ impl Distance {
         if number.is_sign_negative() { Distance(!bits) } else { Distance(bits | Distance::SIGN_BIT) }
     }
 
-    fn value(self) -> Value {
+    fn to_sql_value(self) -> Value {
         match self {
             Distance::NULL => Value::Null,
             Distance::NAN => Value::Float8(f64::NAN),
@@ -71,7 +71,7 @@ impl Distance {
 }
 
 /// The next step of a scan.
-enum Phase {
+enum SearchPhase {
     /// Search for this many entries, keeping at least `breadth` candidates in each graph.
     Search {
         count: usize,
@@ -85,18 +85,18 @@ enum Phase {
 }
 
 pub(super) struct VectorSearch {
-    definition: VectorIndex,
+    index_definition: VectorIndex,
     /// The query in its binary format; `None` for NULL.
-    query: Option<Bytes>,
-    phase: Phase,
+    query_vector: Option<Bytes>,
+    phase: SearchPhase,
     /// The keys of the rows that the searches have returned.
     returned_keys: HashSet<Bytes>,
     /// The rows of the current cursor that it has not returned yet.
-    batch: VecDeque<(Distance, Bytes)>,
+    pending_row_keys: VecDeque<(Distance, Bytes)>,
     /// The number of rows in the first fetch of a cursor.
-    batch_rows: usize,
+    first_fetch_rows: usize,
     /// The rows that storage does not return as the snapshot sees them. If there are any, the scan sorts at once.
-    corrections: RowCorrections,
+    snapshot_corrections: RowCorrections,
 }
 
 impl VectorSearch {
@@ -122,35 +122,35 @@ impl VectorSearch {
         let can_search =
             corrections.is_empty() && query.as_ref().is_some_and(|query| definition.coordinates(query).is_some());
         let breadth = definition.search_breadth(execution.runtime).filter(|_| can_search);
-        let phase = breadth.map_or(Phase::Sort, |breadth| {
+        let phase = breadth.map_or(SearchPhase::Sort, |breadth| {
             let count = match demand {
                 // Without a filter, the first round needs no more entries than the LIMIT.
                 Demand::AtMost(rows) if node.filter.is_empty() => rows.max(1),
                 _ => demand.rows().unwrap_or(0).max(breadth.into()),
             };
-            Phase::Search { count: usize::try_from(count).unwrap_or(usize::MAX), breadth }
+            SearchPhase::Search { count: usize::try_from(count).unwrap_or(usize::MAX), breadth }
         });
 
         // Without a LIMIT, the first fetch takes as many rows as the first search finds.
         let batch_rows =
             if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
         Ok(VectorSearch {
-            definition,
-            query,
+            index_definition: definition,
+            query_vector: query,
             phase,
             returned_keys: HashSet::new(),
-            batch: VecDeque::new(),
-            batch_rows,
-            corrections,
+            pending_row_keys: VecDeque::new(),
+            first_fetch_rows: batch_rows,
+            snapshot_corrections: corrections,
         })
     }
 
     /// Returns the distance of the row that the current cursor has returned under `key`.
     pub(super) fn distance_of(&mut self, key: &[u8]) -> Value {
         // The cursor skips keys that have no row, so their distances are dropped.
-        while let Some((distance, candidate)) = self.batch.pop_front() {
+        while let Some((distance, candidate)) = self.pending_row_keys.pop_front() {
             if *candidate == *key {
-                return distance.value();
+                return distance.to_sql_value();
             }
         }
         Value::Null
@@ -165,48 +165,52 @@ impl VectorSearch {
         needs_rows: bool,
         execution: &mut Execution,
     ) -> SqlResult<Option<IndexCursor>> {
-        self.batch.clear();
-        while self.batch.is_empty() {
+        self.pending_row_keys.clear();
+        while self.pending_row_keys.is_empty() {
             match &mut self.phase {
-                &mut Phase::Search { count, breadth } => self.search(node, scan, count, breadth, execution)?,
-                Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort_remaining_rows(node, scan, execution)?)),
-                Phase::Sorted(sorter) => {
+                &mut SearchPhase::Search { count, breadth } => {
+                    self.search_regions(node, scan, count, breadth, execution)?
+                }
+                SearchPhase::Sort => {
+                    self.phase = SearchPhase::Sorted(Box::new(self.sort_remaining_rows(node, scan, execution)?))
+                }
+                SearchPhase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
-                    let max_keys = if self.corrections.is_empty() { MAX_KEYS_PER_CURSOR } else { 1 };
-                    while self.batch.len() < max_keys {
+                    let max_keys = if self.snapshot_corrections.is_empty() { MAX_KEYS_PER_CURSOR } else { 1 };
+                    while self.pending_row_keys.len() < max_keys {
                         let record = sorter.read()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
                         let Some(((distance, key), row)) = record else { break };
                         let key = Bytes::copy_from_slice(key);
-                        self.batch.push_back((Distance(u64::from_be_bytes(*distance)), key.clone()));
+                        self.pending_row_keys.push_back((Distance(u64::from_be_bytes(*distance)), key.clone()));
                         // Only a corrected row carries its value, because storage cannot supply it.
                         if !row.is_empty() {
                             return Ok(Some(IndexCursor::of_row(key, Bytes::copy_from_slice(row))));
                         }
                     }
-                    if self.batch.len() < max_keys {
-                        self.phase = Phase::Ended;
+                    if self.pending_row_keys.len() < max_keys {
+                        self.phase = SearchPhase::Ended;
                     }
                 }
-                Phase::Ended => return Ok(None),
+                SearchPhase::Ended => return Ok(None),
             }
         }
 
-        let keys = self.batch.iter().map(|(_, key)| key.clone()).collect();
+        let keys = self.pending_row_keys.iter().map(|(_, key)| key.clone()).collect();
         // An index that calls a user's function may have entries without rows.
         if !needs_rows && !scan.index.calls_users() {
             return Ok(Some(IndexCursor::of_bare_keys(keys)));
         }
 
-        let batch_rows = self.batch_rows;
-        self.batch_rows = MAX_KEYS_PER_CURSOR.min(batch_rows * ROUND_GROWTH_FACTOR);
+        let batch_rows = self.first_fetch_rows;
+        self.first_fetch_rows = MAX_KEYS_PER_CURSOR.min(batch_rows * CANDIDATE_GROWTH_FACTOR);
         Ok(Some(IndexCursor::of_keys(keys, batch_rows)))
     }
 
     /// Returns the distance of an index entry, and the key of its row. Fails with 22000 if the query has other
     /// dimensions.
     fn entry_distance(&self, scan: &NearestScan, key: &[u8], value: &[u8]) -> SqlResult<(Distance, Bytes)> {
-        let distance = match (vector_in(value), &self.query) {
-            (Some(vector), Some(query)) => Distance::from_f64(self.definition.distance(vector, query)?),
+        let distance = match (vector_in(value), &self.query_vector) {
+            (Some(vector), Some(query)) => Distance::from_f64(self.index_definition.distance(vector, query)?),
             _ => Distance::NULL,
         };
         Ok((distance, scan.index.row_key(key, value)?))
@@ -214,7 +218,7 @@ impl VectorSearch {
 
     /// Asks each region for its `count` nearest entries, and puts the new ones among the `count` nearest of all into
     /// the batch. The others may be farther than entries that a region has left out.
-    fn search(
+    fn search_regions(
         &mut self,
         node: NodeRef<Scan>,
         scan: &NearestScan,
@@ -223,20 +227,21 @@ impl VectorSearch {
         execution: &mut Execution,
     ) -> SqlResult<()> {
         // Sorting comes next, unless this round finds a reason for another search or for the end.
-        self.phase = Phase::Sort;
-        let query = self.query.clone().unwrap_or_default();
+        self.phase = SearchPhase::Sort;
+        let query = self.query_vector.clone().unwrap_or_default();
         // The entries, each about as large as the query, must fit into one response with some margin.
-        if count > MAX_CANDIDATES || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
+        if count > MAX_CANDIDATES || (count * query.len()) as u64 > RESPONSE_PAGE_BYTES / 8 * 7 {
             return Ok(());
         }
 
-        let search = NearestSearch { index: self.definition.encode().into(), query, count: count as u32, breadth };
+        let search =
+            NearestSearch { index: self.index_definition.encode().into(), query, count: count as u32, breadth };
         let txn = txn_of(node, execution);
         let mut nearest_entries = Vec::new();
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
-        for regions in regions.chunks(PARALLEL_REGIONS) {
+        for regions in regions.chunks(MAX_PARALLEL_REGIONS) {
             let scans = regions.iter().map(|region| scan_entries(&txn, region.part.clone()).nearest(search.clone()));
-            let searches = scans.map(|entries| self.nearest_of(scan, entries, count));
+            let searches = scans.map(|entries| self.nearest_entries_of(scan, entries, count));
             nearest_entries.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
             keep_nearest(&mut nearest_entries, count);
         }
@@ -244,7 +249,7 @@ impl VectorSearch {
         // Count the entries that satisfy conditions such as `distance < 0.3`.
         let mut count_within_bounds = 0;
         while count_within_bounds < nearest_entries.len()
-            && is_within_bounds(scan, nearest_entries[count_within_bounds].0, execution)?
+            && is_within_distance_bounds(scan, nearest_entries[count_within_bounds].0, execution)?
         {
             count_within_bounds += 1;
         }
@@ -252,26 +257,26 @@ impl VectorSearch {
             // The round has passed the bound. One exhaustive search makes sure that no row within it is missed.
             nearest_entries.truncate(count_within_bounds);
             self.phase = if breadth == EXHAUSTIVE_SEARCH_BREADTH {
-                Phase::Ended
+                SearchPhase::Ended
             } else {
-                Phase::Search { count, breadth: EXHAUSTIVE_SEARCH_BREADTH }
+                SearchPhase::Search { count, breadth: EXHAUSTIVE_SEARCH_BREADTH }
             };
         } else if count_within_bounds == count {
-            self.phase = Phase::Search { count: count * ROUND_GROWTH_FACTOR, breadth };
+            self.phase = SearchPhase::Search { count: count * CANDIDATE_GROWTH_FACTOR, breadth };
         }
 
         // Each round finds the earlier rounds' rows again, so only new ones are queued.
         for (distance, key) in nearest_entries {
             let is_new = self.returned_keys.insert(key.clone());
             if is_new {
-                self.batch.push_back((distance, key));
+                self.pending_row_keys.push_back((distance, key));
             }
         }
         Ok(())
     }
 
     /// Returns the `count` nearest of `entries` that have a number as their distance.
-    async fn nearest_of(
+    async fn nearest_entries_of(
         &self,
         scan: &NearestScan,
         mut entries: kv::Scan,
@@ -303,7 +308,7 @@ impl VectorSearch {
         };
 
         // First the rows that the snapshot sees but storage lacks, then all stored index entries.
-        for row in &self.corrections.extra {
+        for row in &self.snapshot_corrections.extra {
             let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
                 let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
@@ -317,8 +322,8 @@ impl VectorSearch {
             for (key, value) in &page.rows {
                 let (distance, key) = self.entry_distance(scan, key, value)?;
                 if !self.returned_keys.contains(&key)
-                    && !self.corrections.hides(&key)
-                    && is_within_bounds(scan, distance, execution)?
+                    && !self.snapshot_corrections.hides(&key)
+                    && is_within_distance_bounds(scan, distance, execution)?
                 {
                     push(distance, &key, &[])?;
                 }
@@ -331,12 +336,12 @@ impl VectorSearch {
 
 /// Starts a scan of the index entries or rows in `range`.
 pub(super) fn scan_entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
-    txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() })
+    txn.scan(kv::ScanOptions { range, page_bytes: RESPONSE_PAGE_BYTES, ..Default::default() })
 }
 
 /// Returns whether a row at this distance may pass the scan's filter.
-fn is_within_bounds(scan: &NearestScan, distance: Distance, execution: &mut Execution) -> SqlResult<bool> {
-    execution.set(scan.distance.column, distance.value());
+fn is_within_distance_bounds(scan: &NearestScan, distance: Distance, execution: &mut Execution) -> SqlResult<bool> {
+    execution.set(scan.distance.column, distance.to_sql_value());
     execution.passes(&scan.bounds)
 }
 

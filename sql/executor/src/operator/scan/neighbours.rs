@@ -36,7 +36,7 @@ use crate::execution::{Execution, NodeRef};
 /// The factor by which the radius grows when everything within it has been returned.
 const RADIUS_GROWTH_FACTOR: f64 = 4.0;
 /// The maximum number of radii. That many span the whole grid of an index's usual coordinates.
-const MAX_ROUNDS: usize = 16;
+const MAX_RADIUS_EXPANSIONS: usize = 16;
 /// The maximum size of the entries and rows that a search reads, in bytes. It bounds the memory of the queues.
 const MAX_READ_BYTES: usize = 16 << 20;
 /// The maximum number of runs in one request.
@@ -46,11 +46,11 @@ const MAX_BATCH_ROWS: usize = 1024;
 /// A cell is split if it has this many entries more than the wanted rows.
 const CELL_SPLIT_THRESHOLD: usize = 32;
 /// A bound above all terms.
-const TERM_UPPER_BOUND: [u8; 16] = [u8::MAX; 16];
+const INDEX_TERM_UPPER_BOUND: [u8; 16] = [u8::MAX; 16];
 
 /// A range of index entries that has not been read.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Run {
+struct UnreadIndexRange {
     start: Bytes,
     end: Bytes,
     /// The cell, if the range has the terms of all cells within it.
@@ -67,23 +67,23 @@ fn least_distance_in<T: Ord>(queue: &DistanceQueue<T>) -> Distance {
 
 pub(super) struct NeighbourSearch {
     /// The position of the searched key in the index.
-    key: usize,
+    index_key_position: usize,
     /// `None` if no row has a distance.
     query: Option<NeighbourQuery>,
-    batch_rows: usize,
+    wanted_rows: usize,
     /// Each row within this distance has been returned, or is in one of the queues.
     radius: f64,
-    rounds: usize,
+    radius_expansions: usize,
     read_bytes: usize,
-    runs: DistanceQueue<Run>,
+    range_queue: DistanceQueue<UnreadIndexRange>,
     /// The keys of rows.
-    entries: DistanceQueue<Bytes>,
+    row_key_queue: DistanceQueue<Bytes>,
     /// The keys and values of rows, by their exact distance.
-    rows: DistanceQueue<(Bytes, Bytes)>,
+    fetched_row_queue: DistanceQueue<(Bytes, Bytes)>,
     fetched_keys: HashSet<Bytes>,
     returned_keys: HashSet<Bytes>,
     /// The remaining rows, once the search has given up. A record's key is the distance and the row key.
-    sorter: Option<Sorter>,
+    fallback_sorter: Option<Sorter>,
 }
 
 impl NeighbourSearch {
@@ -96,18 +96,18 @@ impl NeighbourSearch {
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let mut search = NeighbourSearch {
-            key,
+            index_key_position: key,
             query: NeighbourQuery::new(spatial_key, &execution.eval(&scan.query)?),
-            batch_rows: batch_rows.clamp(1, MAX_BATCH_ROWS),
+            wanted_rows: batch_rows.clamp(1, MAX_BATCH_ROWS),
             radius: 0.0,
-            rounds: 0,
+            radius_expansions: 0,
             read_bytes: 0,
-            runs: DistanceQueue::new(),
-            entries: DistanceQueue::new(),
-            rows: DistanceQueue::new(),
+            range_queue: DistanceQueue::new(),
+            row_key_queue: DistanceQueue::new(),
+            fetched_row_queue: DistanceQueue::new(),
             fetched_keys: HashSet::new(),
             returned_keys: HashSet::new(),
-            sorter: None,
+            fallback_sorter: None,
         };
 
         // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
@@ -118,7 +118,7 @@ impl NeighbourSearch {
         };
         // The index does not reflect corrected rows, so with any of them the table is sorted at once.
         match search.first_radius(node, scan, execution)?.filter(|_| corrections.is_empty()) {
-            Some(radius) => search.begin_round(scan, radius)?,
+            Some(radius) => search.restart_with_radius(scan, radius)?,
             None => search.sort_remaining_rows(node, scan, &corrections, execution)?,
         }
         Ok(search)
@@ -132,7 +132,7 @@ impl NeighbourSearch {
         execution: &mut Execution,
     ) -> SqlResult<Option<IndexCursor>> {
         loop {
-            if let Some(sorter) = &mut self.sorter {
+            if let Some(sorter) = &mut self.fallback_sorter {
                 // The search has given up, and the remaining rows are sorted. A sort key is the distance, then the row
                 // key.
                 let record = sorter.read()?.and_then(|(key, row)| Some((key.get(size_of::<u64>()..)?, row)));
@@ -142,23 +142,23 @@ impl NeighbourSearch {
 
             // The nearest row can be returned once no entry, run or cell beyond the radius can hold a nearer one.
             let radius = Distance::from_f64(self.radius);
-            let least_unread = least_distance_in(&self.runs).min(radius);
-            if least_distance_in(&self.rows) <= least_distance_in(&self.entries).min(least_unread)
-                && let Some(Reverse((_, (key, row)))) = self.rows.pop()
+            let least_unread = least_distance_in(&self.range_queue).min(radius);
+            if least_distance_in(&self.fetched_row_queue) <= least_distance_in(&self.row_key_queue).min(least_unread)
+                && let Some(Reverse((_, (key, row)))) = self.fetched_row_queue.pop()
             {
                 self.returned_keys.insert(key.clone());
                 return Ok(Some(IndexCursor::of_row(key, row)));
             }
 
             // Otherwise advance the stage that may hold the nearest row.
-            if self.read_bytes > MAX_READ_BYTES || self.rounds > MAX_ROUNDS {
+            if self.read_bytes > MAX_READ_BYTES || self.radius_expansions > MAX_RADIUS_EXPANSIONS {
                 self.sort_remaining_rows(node, scan, &RowCorrections::default(), execution)?;
-            } else if least_distance_in(&self.entries) <= least_unread {
+            } else if least_distance_in(&self.row_key_queue) <= least_unread {
                 self.fetch_rows(node, scan, execution)?;
-            } else if least_distance_in(&self.runs) <= radius {
-                self.read_runs(node, scan, execution)?;
+            } else if least_distance_in(&self.range_queue) <= radius {
+                self.read_nearest_ranges(node, scan, execution)?;
             } else {
-                self.begin_round(scan, self.radius * RADIUS_GROWTH_FACTOR)?;
+                self.restart_with_radius(scan, self.radius * RADIUS_GROWTH_FACTOR)?;
             }
             execution.tick()?;
         }
@@ -171,61 +171,61 @@ impl NeighbourSearch {
         // Sample the entries on both sides of the query's own term.
         let txn = txn_of(node, execution);
         let query_term = query.own_term();
-        let after = [scan.index.term_range(self.key, &query_term, &TERM_UPPER_BOUND)?];
-        let before = [scan.index.term_range(self.key, &[], &query_term)?];
-        let options = |reverse: bool| SpanOptions { limit: self.batch_rows, reverse };
+        let after = [scan.index.term_range(self.index_key_position, &query_term, &INDEX_TERM_UPPER_BOUND)?];
+        let before = [scan.index.term_range(self.index_key_position, &[], &query_term)?];
+        let options = |reverse: bool| SpanOptions { limit: self.wanted_rows, reverse };
         let both_scans =
             futures::future::try_join(txn.scan_spans(&after, options(false)), txn.scan_spans(&before, options(true)));
         let (later, earlier) = execution.wait(Box::pin(both_scans))?;
 
         let mut distances = Vec::new();
         for (key, _) in later.iter().chain(&earlier).flat_map(|page| page.rows.iter()) {
-            distances.push(query.likely_distance(cell_of(query, scan, key)?));
+            distances.push(query.likely_distance(cell_of_entry(query, scan, key)?));
         }
         distances.sort_by(f64::total_cmp);
         let has_more = later.iter().chain(&earlier).any(|page| page.rest.is_some());
         // Take the distance of the last wanted row. With fewer samples the farthest will do, if more entries exist.
-        Ok(distances.get(self.batch_rows - 1).or(distances.last().filter(|_| has_more)).copied())
+        Ok(distances.get(self.wanted_rows - 1).or(distances.last().filter(|_| has_more)).copied())
     }
 
     /// Restarts the search with the cells that cover `radius`. The rows that were already fetched stay queued.
-    fn begin_round(&mut self, scan: &NearestScan, radius: f64) -> SqlResult<()> {
+    fn restart_with_radius(&mut self, scan: &NearestScan, radius: f64) -> SqlResult<()> {
         self.radius = radius;
-        self.rounds += 1;
-        self.runs.clear();
-        self.entries.clear();
+        self.radius_expansions += 1;
+        self.range_queue.clear();
+        self.row_key_queue.clear();
 
         let (cells, larger_cells) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
         // The covering cells are read with all cells inside them. The larger cells contribute only their own entries.
         let is_whole = true;
         for cell in cells {
-            self.push_run(scan, cell, is_whole)?;
+            self.queue_cell_range(scan, cell, is_whole)?;
         }
         for cell in larger_cells {
-            self.push_run(scan, cell, !is_whole)?;
+            self.queue_cell_range(scan, cell, !is_whole)?;
         }
         Ok(())
     }
 
     /// Queues the terms of a cell: with `is_whole` also those of the cells within it.
-    fn push_run(&mut self, scan: &NearestScan, cell: Cell, is_whole: bool) -> SqlResult<()> {
+    fn queue_cell_range(&mut self, scan: &NearestScan, cell: Cell, is_whole: bool) -> SqlResult<()> {
         let Some(query) = &self.query else { return Ok(()) };
         let last = if is_whole { cell.last_term() } else { cell.term() };
-        let range = scan.index.term_range(self.key, &cell.term(), &last)?;
-        let run = Run { start: range.start, end: range.end, cell: is_whole.then_some(cell) };
-        self.runs.push(Reverse((Distance::from_f64(query.least_distance(cell)), run)));
+        let range = scan.index.term_range(self.index_key_position, &cell.term(), &last)?;
+        let run = UnreadIndexRange { start: range.start, end: range.end, cell: is_whole.then_some(cell) };
+        self.range_queue.push(Reverse((Distance::from_f64(query.least_distance(cell)), run)));
         Ok(())
     }
 
     /// Reads the first entries of the nearest runs within the radius.
-    fn read_runs(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+    fn read_nearest_ranges(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
         // A run is an unread key range of the index. One request reads the start of several.
         let mut runs = Vec::new();
-        let limit = self.batch_rows + CELL_SPLIT_THRESHOLD;
+        let limit = self.wanted_rows + CELL_SPLIT_THRESHOLD;
         let farthest = Distance::from_f64(self.radius);
         while runs.len() < MAX_INDEX_RANGES_PER_REQUEST
-            && least_distance_in(&self.runs) <= farthest
-            && let Some(Reverse(run)) = self.runs.pop()
+            && least_distance_in(&self.range_queue) <= farthest
+            && let Some(Reverse(run)) = self.range_queue.pop()
         {
             runs.push(run);
         }
@@ -241,9 +241,9 @@ impl NeighbourSearch {
                 let children = cell.children();
                 if !children.is_empty() {
                     let is_whole = true;
-                    self.push_run(scan, cell, !is_whole)?;
+                    self.queue_cell_range(scan, cell, !is_whole)?;
                     for child in children {
-                        self.push_run(scan, child, is_whole)?;
+                        self.queue_cell_range(scan, child, is_whole)?;
                     }
                     continue;
                 }
@@ -251,17 +251,18 @@ impl NeighbourSearch {
 
             let Some(query) = &self.query else { break };
             for (key, value) in page.rows.iter() {
-                let bound = Distance::from_f64(query.least_distance(cell_of(query, scan, key)?));
+                let bound = Distance::from_f64(query.least_distance(cell_of_entry(query, scan, key)?));
                 // A round with a greater radius reads the other entries again.
                 if bound <= farthest {
-                    self.entries.push(Reverse((bound, scan.index.row_key(key, value)?)));
+                    self.row_key_queue.push(Reverse((bound, scan.index.row_key(key, value)?)));
                 }
                 self.read_bytes += key.len();
             }
 
             // The unread rest of the range goes back into the queue.
             if let Some(rest) = page.rest {
-                self.runs.push(Reverse((distance, Run { start: rest.start, end: rest.end, cell: run.cell })));
+                self.range_queue
+                    .push(Reverse((distance, UnreadIndexRange { start: rest.start, end: rest.end, cell: run.cell })));
             }
         }
         Ok(())
@@ -271,9 +272,9 @@ impl NeighbourSearch {
     fn fetch_rows(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
         // Batches grow with the number of rows fetched so far, to save round trips in a long search.
         let mut keys = Vec::new();
-        let count = self.batch_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1;
+        let count = self.wanted_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1;
         while keys.len() < count
-            && let Some(Reverse((_, key))) = self.entries.pop()
+            && let Some(Reverse((_, key))) = self.row_key_queue.pop()
         {
             if self.fetched_keys.insert(key.clone()) {
                 keys.push(key);
@@ -290,7 +291,7 @@ impl NeighbourSearch {
             let Some(row) = row else { continue };
             self.read_bytes += key.len() + row.len();
             let distance = self.row_distance(&node, scan, (&key, &row), execution)?;
-            self.rows.push(Reverse((distance, (key, row))));
+            self.fetched_row_queue.push(Reverse((distance, (key, row))));
         }
         Ok(())
     }
@@ -305,7 +306,7 @@ impl NeighbourSearch {
     ) -> SqlResult<Distance> {
         let Some(query) = &self.query else { return Ok(Distance::NULL) };
         let values = Target::of(&node.table).codec.decode(key, row)?;
-        let value = scan.index.key_value(self.key, &values, execution.runtime)?;
+        let value = scan.index.key_value(self.index_key_position, &values, execution.runtime)?;
         Ok(query.distance(&value).map_or(Distance::NULL, Distance::from_f64))
     }
 
@@ -318,9 +319,9 @@ impl NeighbourSearch {
         execution: &mut Execution,
     ) -> SqlResult<()> {
         // The search is over, so free its queues.
-        self.runs = DistanceQueue::new();
-        self.entries = DistanceQueue::new();
-        self.rows = DistanceQueue::new();
+        self.range_queue = DistanceQueue::new();
+        self.row_key_queue = DistanceQueue::new();
+        self.fetched_row_queue = DistanceQueue::new();
 
         let mut sorter = Sorter::new(&execution.state.spill, None);
         let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
@@ -343,12 +344,12 @@ impl NeighbourSearch {
             }
         }
 
-        self.sorter = Some(sorter);
+        self.fallback_sorter = Some(sorter);
         Ok(())
     }
 }
 
 /// Returns the cell of an index entry with this key.
-fn cell_of(query: &NeighbourQuery, scan: &NearestScan, key: &[u8]) -> SqlResult<Cell> {
+fn cell_of_entry(query: &NeighbourQuery, scan: &NearestScan, key: &[u8]) -> SqlResult<Cell> {
     query.cell(&scan.index.term_in(key)?).ok_or_else(|| SqlError::internal("a term of a spatial index is no cell"))
 }

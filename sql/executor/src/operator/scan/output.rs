@@ -18,22 +18,22 @@ const DECODER_TUNING_INTERVAL_ROWS: u64 = 61;
 
 pub(super) struct ScanProjection {
     /// Decodes the columns that are loaded before the filter is tested.
-    early_decoder: RowDecoder,
+    pre_filter_decoder: RowDecoder,
     /// Decodes the columns that the filter does not read. It runs only for rows that pass the filter.
-    late_decoder: Option<Box<RowDecoder>>,
+    post_filter_decoder: Option<Box<RowDecoder>>,
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
-    index_entry: Option<(KeyDecoder, BytesMut)>,
+    index_only_decoder: Option<(KeyDecoder, BytesMut)>,
     has_system_columns: bool,
     /// Whether the system columns are set only for rows that pass the filter.
-    are_system_columns_late: bool,
+    defers_system_columns: bool,
     ctid_state: Option<Box<CtidState>>,
-    row_count: u64,
+    decoded_row_count: u64,
 }
 
 /// The state for computing the `ctid` of each scanned row, which is derived from the row's key and value.
 struct CtidState {
     codec: TableCodec,
-    current: Locator,
+    current_ctid: Locator,
     /// The hashed `ctid`s that this run of the scan has returned, to detect collisions.
     returned_ctids: Option<KeySet>,
 }
@@ -67,25 +67,30 @@ impl ScanProjection {
 
         let has_system_columns = stored_columns(node).count() < node.columns.len();
         ScanProjection {
-            early_decoder: early,
-            late_decoder: None,
-            index_entry: entry,
+            pre_filter_decoder: early,
+            post_filter_decoder: None,
+            index_only_decoder: entry,
             has_system_columns,
-            are_system_columns_late: false,
+            defers_system_columns: false,
             ctid_state: None,
-            row_count: 0,
+            decoded_row_count: 0,
         }
     }
 
     /// Returns whether the input is index entries rather than rows.
     pub(super) fn is_index_only(&self) -> bool {
-        self.index_entry.is_some()
+        self.index_only_decoder.is_some()
     }
 
     /// Returns whether a row's key has everything that the scan outputs or tests.
     pub(super) fn reads_only_key(&self) -> bool {
         !self.has_system_columns
-            && self.late_decoder.as_deref().into_iter().chain([&self.early_decoder]).all(RowDecoder::reads_only_key)
+            && self
+                .post_filter_decoder
+                .as_deref()
+                .into_iter()
+                .chain([&self.pre_filter_decoder])
+                .all(RowDecoder::reads_only_key)
     }
 
     /// Resets the state for a new run of the scan.
@@ -106,13 +111,13 @@ impl ScanProjection {
         skips_last_condition: bool,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
-        self.row_count += 1;
-        if self.row_count.is_multiple_of(DECODER_TUNING_INTERVAL_ROWS) && self.index_entry.is_none() {
-            self.update_decoders(node, value)?;
+        self.decoded_row_count += 1;
+        if self.decoded_row_count.is_multiple_of(DECODER_TUNING_INTERVAL_ROWS) && self.index_only_decoder.is_none() {
+            self.tune_decoders(node, value)?;
         }
 
         // An index entry has its columns in its own key, and those of the primary key in the row key.
-        let (key, value) = match &mut self.index_entry {
+        let (key, value) = match &mut self.index_only_decoder {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
                 decoder.decode(key, &mut execution.state.registers)?;
                 row_key.clear();
@@ -122,8 +127,8 @@ impl ScanProjection {
             _ => (key, value),
         };
 
-        self.early_decoder.decode(key, value, &mut execution.state.registers)?;
-        if self.has_system_columns && !self.are_system_columns_late {
+        self.pre_filter_decoder.decode(key, value, &mut execution.state.registers)?;
+        if self.has_system_columns && !self.defers_system_columns {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
 
@@ -132,20 +137,20 @@ impl ScanProjection {
             return Ok(false);
         }
 
-        if let Some(late_decoder) = &self.late_decoder {
+        if let Some(late_decoder) = &self.post_filter_decoder {
             late_decoder.decode(key, value, &mut execution.state.registers)?;
         }
-        if self.are_system_columns_late {
+        if self.defers_system_columns {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
 
         // A hashed `ctid` is recorded with its key, so that the statement can find the row by it. It must be unique.
         if let Some(ctid_state) = &mut self.ctid_state
-            && !ctid_state.current.is_exact(&node.table)
+            && !ctid_state.current_ctid.is_exact(&node.table)
         {
-            execution.state.locator_keys().insert(ctid_state.current, key)?;
+            execution.state.locator_keys().insert(ctid_state.current_ctid, key)?;
             let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
-            let is_new = returned_ctids.insert(&ctid_state.current.to_bytes())?;
+            let is_new = returned_ctids.insert(&ctid_state.current_ctid.to_bytes())?;
             if !is_new {
                 return Err(locator::ambiguous());
             }
@@ -156,30 +161,30 @@ impl ScanProjection {
     /// Tunes the decoders of a long scan; see [`DECODER_TUNING_INTERVAL_ROWS`].
     /// `value` is the current row's stored value.
     #[cold]
-    fn update_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
+    fn tune_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
         // The scan has proved long. From now on, columns that the filter does not read are decoded only for rows that
         // pass.
-        if self.row_count == DECODER_TUNING_INTERVAL_ROWS && !node.filter.is_empty() {
+        if self.decoded_row_count == DECODER_TUNING_INTERVAL_ROWS && !node.filter.is_empty() {
             let (early, late): (Vec<_>, Vec<_>) =
-                stored_columns(node).partition(|(_, register)| filter_reads(node, *register));
-            self.early_decoder = RowDecoder::new(&node.table, early);
-            self.late_decoder = Some(Box::new(RowDecoder::new(&node.table, late)));
+                stored_columns(node).partition(|(_, register)| filter_reads_register(node, *register));
+            self.pre_filter_decoder = RowDecoder::new(&node.table, early);
+            self.post_filter_decoder = Some(Box::new(RowDecoder::new(&node.table, late)));
             let mut system_columns = node.columns.iter().filter(|(_, column)| !matches!(column, ScanColumn::Column(_)));
-            self.are_system_columns_late =
-                self.has_system_columns && !system_columns.any(|(register, _)| filter_reads(node, register.index()));
+            self.defers_system_columns = self.has_system_columns
+                && !system_columns.any(|(register, _)| filter_reads_register(node, register.index()));
         }
 
         // Cache this row's enum labels, which saves their lookup in later rows.
-        if let Some(late_decoder) = &mut self.late_decoder {
+        if let Some(late_decoder) = &mut self.post_filter_decoder {
             late_decoder.learn_labels(value)?;
         }
-        self.early_decoder.learn_labels(value)
+        self.pre_filter_decoder.learn_labels(value)
     }
 }
 
 /// Returns whether the scan's filter may read the column in `register` (a value slot). A subquery is assumed to read
 /// all columns.
-fn filter_reads(node: &Scan, register: usize) -> bool {
+fn filter_reads_register(node: &Scan, register: usize) -> bool {
     node.filter.iter().any(|condition| {
         let reader = condition.expr().find(0, &mut |part, _| {
             let reads =
@@ -212,12 +217,12 @@ fn assign_system_columns(
                 let ctid_state = ctid_state.get_or_insert_with(|| {
                     Box::new(CtidState {
                         codec: TableCodec::new(&node.table),
-                        current: Locator::default(),
+                        current_ctid: Locator::default(),
                         returned_ctids: None,
                     })
                 });
-                ctid_state.current = Locator::of(&node.table, &ctid_state.codec, key, value)?;
-                *out = ctid_state.current.value();
+                ctid_state.current_ctid = Locator::of(&node.table, &ctid_state.codec, key, value)?;
+                *out = ctid_state.current_ctid.value();
             }
         }
     }

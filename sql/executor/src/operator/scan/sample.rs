@@ -17,7 +17,7 @@ const INVALID_TABLESAMPLE_REPEAT: SqlState = SqlState("2202G");
 pub(super) struct Sampler {
     seed: u64,
     /// Rows whose 32-bit hash is below this are taken.
-    cutoff: u64,
+    hash_cutoff: u64,
 }
 
 impl Sampler {
@@ -43,12 +43,12 @@ impl Sampler {
         if !(0.0..=100.0).contains(&percentage) {
             return Err(SqlError::new(INVALID_TABLESAMPLE_ARGUMENT, "sample percentage must be between 0 and 100"));
         }
-        Ok(Sampler { seed, cutoff: (f64::from(percentage) / 100.0 * (1_u64 << 32) as f64).round() as u64 })
+        Ok(Sampler { seed, hash_cutoff: (f64::from(percentage) / 100.0 * (1_u64 << 32) as f64).round() as u64 })
     }
 
     pub(super) fn is_sampled(self, key: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();
         (self.seed, key.get(PREFIX_LEN..)).hash(&mut hasher);
-        hasher.finish() >> 32 < self.cutoff
+        hasher.finish() >> 32 < self.hash_cutoff
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Frame {
     /// search starts here.
     peers_end: usize,
     /// The frame's start and end as last located. Both only move forward, so the next search starts there.
-    positions: [usize; 2],
+    start_and_end: [usize; 2],
 }
 
 impl Frame {
@@ -49,8 +49,8 @@ impl Frame {
     /// Returns the positions of the rows in the current row's frame.
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
         let is_end = true;
-        self.positions = [self.locate(!is_end, rows)?, self.locate(is_end, rows)?];
-        let [start, end] = self.positions;
+        self.start_and_end = [self.locate_edge(!is_end, rows)?, self.locate_edge(is_end, rows)?];
+        let [start, end] = self.start_and_end;
 
         // EXCLUDE cuts a gap into the frame. EXCLUDE TIES retains the current row within that gap.
         let current = self.current..self.current + 1;
@@ -78,12 +78,12 @@ impl Frame {
 
         let mut frame_rows = parts.into_iter().flatten();
         let row = if let Some(skipped) = skipped { frame_rows.nth(skipped) } else { frame_rows.next_back() };
-        Ok(row.filter(|row| (self.positions[0]..self.positions[1]).contains(row)))
+        Ok(row.filter(|row| (self.start_and_end[0]..self.start_and_end[1]).contains(row)))
     }
 
     /// Returns the position of the frame's first row, or with `is_end` the position just after its last row.
-    fn locate(&self, is_end: bool, rows: &mut PartitionReader) -> SqlResult<usize> {
-        let mut position = self.positions[usize::from(is_end)];
+    fn locate_edge(&self, is_end: bool, rows: &mut PartitionReader) -> SqlResult<usize> {
+        let mut position = self.start_and_end[usize::from(is_end)];
         match &self.edges[usize::from(is_end)] {
             FrameEdge::Unbounded if is_end => rows.count(),
             FrameEdge::Unbounded => Ok(0),

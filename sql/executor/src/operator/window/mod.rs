@@ -25,8 +25,8 @@ pub(super) struct WindowState {
     partition: Partition,
     frame: Frame,
     /// The position, within the current partition, of the next row to return.
-    position: usize,
-    calls: Vec<CallState>,
+    next_row_position: usize,
+    function_states: Vec<WindowFunctionState>,
 }
 
 impl Operator for WindowState {
@@ -43,34 +43,35 @@ impl Operator for WindowState {
 
         self.frame.edges = node.frame.edges(execution).map_err(|error| execution.error(error))?;
         self.partition.rescan(demand.loose(), needs_other_rows.then_some(&execution.state.spill));
-        self.position = 0;
+        self.next_row_position = 0;
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Window>, execution: &mut Execution) -> SqlResult<bool> {
         let mut rows = PartitionReader { partition: &mut self.partition, node, execution };
-        if !rows.has(self.position)? {
+        if !rows.has(self.next_row_position)? {
             if !rows.next_partition()? {
                 return Ok(false);
             }
-            self.position = 0;
+            self.next_row_position = 0;
         }
 
         // A new partition begins, so each function starts with a fresh state.
-        if self.position == 0 {
-            self.calls.clear();
-            self.calls.resize_with(node.calls.len(), CallState::default);
+        if self.next_row_position == 0 {
+            self.function_states.clear();
+            self.function_states.resize_with(node.calls.len(), WindowFunctionState::default);
         }
 
-        self.frame.move_to(self.position, &mut rows)?;
-        for ((column, call), state) in node.calls.iter().zip(&mut self.calls) {
-            let value = state.value(call.function(&node.frame, rows.execution.runtime)?, &mut self.frame, &mut rows)?;
+        self.frame.move_to(self.next_row_position, &mut rows)?;
+        for ((column, call), state) in node.calls.iter().zip(&mut self.function_states) {
+            let value =
+                state.evaluate(call.function(&node.frame, rows.execution.runtime)?, &mut self.frame, &mut rows)?;
             rows.execution.set(*column, value);
         }
 
         // The functions may have loaded other rows. The output needs the columns of the current one.
-        rows.load(self.position)?;
-        self.position += 1;
+        rows.load(self.next_row_position)?;
+        self.next_row_position += 1;
         Ok(true)
     }
 
@@ -81,21 +82,26 @@ impl Operator for WindowState {
 
 /// The state of one window function call within a partition.
 #[derive(Default)]
-struct CallState {
+struct WindowFunctionState {
     accumulator: Option<Accumulator>,
     /// The rows that `accumulator` contains.
     accumulated_rows: Range<usize>,
     /// The previous row's frame and aggregate result. The result is reused if the next frame is the same.
     previous_result: Option<(FrameRows, Value)>,
-    input: AggregateInput,
+    aggregate_arguments: AggregateInput,
     /// For `ntile`: the number of buckets, and the position of the first row whose argument was not NULL. The argument
     /// is not evaluated again in this partition.
-    buckets: Option<(usize, usize)>,
+    ntile_buckets: Option<(usize, usize)>,
 }
 
-impl CallState {
+impl WindowFunctionState {
     /// Computes the function's value for the frame's current row.
-    fn value(&mut self, function: &WindowFunction, frame: &mut Frame, rows: &mut PartitionReader) -> SqlResult<Value> {
+    fn evaluate(
+        &mut self,
+        function: &WindowFunction,
+        frame: &mut Frame,
+        rows: &mut PartitionReader,
+    ) -> SqlResult<Value> {
         let current = frame.current;
         // Evaluates the offset of `lead` and `lag`, or the row number of `nth_value`. The default is 1.
         let mut evaluate_count = |argument: &Option<Scalar>| match argument {
@@ -127,19 +133,19 @@ impl CallState {
                 frame.select(None, rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
             }
             WindowFunction::Aggregate { function, is_moving } => {
-                self.aggregate(function, *is_moving, frame.rows(rows)?, rows)?
+                self.aggregate_over_frame(function, *is_moving, frame.rows(rows)?, rows)?
             }
         })
     }
 
     /// Computes `ntile`. If the rows do not divide evenly, the first buckets get one extra row.
     fn ntile(&mut self, argument: &Scalar, current: usize, rows: &mut PartitionReader) -> SqlResult<Value> {
-        if self.buckets.is_none()
+        if self.ntile_buckets.is_none()
             && let Some(buckets) = rows.eval(argument, current)?.as_i64()
         {
-            self.buckets = Some((require_positive(buckets, "ntile", "22014")?, current));
+            self.ntile_buckets = Some((require_positive(buckets, "ntile", "22014")?, current));
         }
-        let Some((buckets, first_row)) = self.buckets else { return Ok(Value::Null) };
+        let Some((buckets, first_row)) = self.ntile_buckets else { return Ok(Value::Null) };
 
         let row = current - first_row;
         let bucket_size = rows.count()? / buckets;
@@ -154,7 +160,7 @@ impl CallState {
 
     /// Computes an aggregate over `frame`, from the previous row's state where possible. `is_moving` says that rows can
     /// be removed from the state.
-    fn aggregate(
+    fn aggregate_over_frame(
         &mut self,
         function: &AggregateFunction,
         is_moving: bool,
@@ -176,7 +182,7 @@ impl CallState {
         let runtime = rows.execution.runtime;
         for row in self.accumulated_rows.start..first_part.start {
             let Some(state) = &mut accumulator else { break };
-            if let Some(values) = rows.aggregate_input(function, row, &mut self.input)?
+            if let Some(values) = rows.aggregate_input(function, row, &mut self.aggregate_arguments)?
                 && !state.retreat(values, runtime)?
             {
                 accumulator = None;
@@ -187,7 +193,7 @@ impl CallState {
             if accumulator.is_some() { self.accumulated_rows.end..first_part.end } else { first_part.clone() };
         let mut accumulator = accumulator.unwrap_or_else(|| function.start());
         for row in missing_rows.chain(other_parts.iter().cloned().flatten()) {
-            if let Some(values) = rows.aggregate_input(function, row, &mut self.input)? {
+            if let Some(values) = rows.aggregate_input(function, row, &mut self.aggregate_arguments)? {
                 function.advance(&mut accumulator, values, runtime)?;
             }
         }

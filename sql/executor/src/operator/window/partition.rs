@@ -29,15 +29,15 @@ pub(super) struct Partition {
     input_position: InputPosition,
     /// The partition's rows, each prefixed with its peer group number. `None` if the window functions never look at any
     /// row but the last one read.
-    store: Option<RecordStore>,
-    length: usize,
+    buffered_rows: Option<RecordStore>,
+    row_count: usize,
     /// The peer group of the newest row.
-    last_group: i64,
+    last_peer_group: i64,
     /// The position of the buffered row that is loaded into the registers (value slots), if any. While one is loaded,
-    /// the input's current row is saved in `input_row`.
-    loaded_row: Option<usize>,
-    input_row: Vec<Value>,
-    key: Vec<u8>,
+    /// the input's current row is saved in `saved_input_row`.
+    loaded_row_position: Option<usize>,
+    saved_input_row: Vec<Value>,
+    key_buffer: Vec<u8>,
     partition_key: Option<Vec<u8>>,
     order_key: Option<Vec<u8>>,
 }
@@ -45,14 +45,17 @@ pub(super) struct Partition {
 impl Partition {
     /// Restarts the window's input from its first row. Rows are buffered only if a memory pool (`space`) is given.
     pub fn rescan(&mut self, demand: Demand, space: Option<&SpillSpace>) {
-        *self =
-            Partition { input: std::mem::take(&mut self.input), store: space.map(RecordStore::new), ..Self::default() };
+        *self = Partition {
+            input: std::mem::take(&mut self.input),
+            buffered_rows: space.map(RecordStore::new),
+            ..Self::default()
+        };
         self.input.rescan(demand);
     }
 
     /// Returns the peer group number and the serialized values of a buffered row.
-    fn record(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
-        let record = self.store.as_mut().map_or(Ok(None), |store| store.get(row))?;
+    fn peer_group_and_row(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
+        let record = self.buffered_rows.as_mut().map_or(Ok(None), |store| store.get(row))?;
         let (group, bytes) =
             record.and_then(<[u8]>::split_first_chunk).ok_or_else(|| SqlError::internal("a window has lost a row"))?;
         Ok((i64::from_le_bytes(*group), bytes))
@@ -69,7 +72,7 @@ pub(super) struct PartitionReader<'a, 'b> {
 impl PartitionReader<'_, '_> {
     /// Starts the next partition, once the current one has been read to its end.
     pub fn next_partition(&mut self) -> SqlResult<bool> {
-        if let Some(store) = &mut self.partition.store {
+        if let Some(store) = &mut self.partition.buffered_rows {
             self.execution.record(self.node.header, |metrics| metrics.has_spilled |= store.spilled_bytes() > 0);
             store.clear();
         }
@@ -80,14 +83,14 @@ impl PartitionReader<'_, '_> {
 
         // The input is already on the new partition's first row, which only has to be appended.
         self.restore_input_row();
-        self.partition.length = 0;
+        self.partition.row_count = 0;
         self.partition.input_position = InputPosition::Inside;
-        self.append().map(|()| true)
+        self.append_input_row().map(|()| true)
     }
 
     /// Reads until the partition has `count` rows or ends. Returns the number of rows, at most `count`.
     pub fn read_up_to(&mut self, count: usize) -> SqlResult<usize> {
-        while self.partition.length < count && self.partition.input_position == InputPosition::Inside {
+        while self.partition.row_count < count && self.partition.input_position == InputPosition::Inside {
             // The input relies on its registers, in which a buffered row may have been loaded.
             self.restore_input_row();
             let partition = &mut *self.partition;
@@ -96,15 +99,15 @@ impl PartitionReader<'_, '_> {
                 break;
             }
 
-            self.execution.encode_group(&self.node.partition, &mut partition.key)?;
-            let has_new_key = starts_group(&mut partition.partition_key, &partition.key);
-            if has_new_key && partition.length > 0 {
+            self.execution.encode_group(&self.node.partition, &mut partition.key_buffer)?;
+            let has_new_key = starts_group(&mut partition.partition_key, &partition.key_buffer);
+            if has_new_key && partition.row_count > 0 {
                 partition.input_position = InputPosition::NextPartition;
             } else {
-                self.append()?;
+                self.append_input_row()?;
             }
         }
-        Ok(self.partition.length.min(count))
+        Ok(self.partition.row_count.min(count))
     }
 
     /// Reads the partition to its end, and returns its number of rows.
@@ -124,10 +127,10 @@ impl PartitionReader<'_, '_> {
             return Ok(None);
         }
         // The newest row's group is known even if rows are not buffered.
-        if row + 1 == self.partition.length {
-            return Ok(Some(self.partition.last_group));
+        if row + 1 == self.partition.row_count {
+            return Ok(Some(self.partition.last_peer_group));
         }
-        let (group, _) = self.partition.record(row)?;
+        let (group, _) = self.partition.peer_group_and_row(row)?;
         Ok(Some(group))
     }
 
@@ -144,18 +147,18 @@ impl PartitionReader<'_, '_> {
     pub fn load(&mut self, row: usize) -> SqlResult<()> {
         self.execution.tick()?;
         // The newest row is the one that the input is on, so it need not be decoded.
-        if row + 1 == self.partition.length && self.partition.input_position == InputPosition::Inside {
+        if row + 1 == self.partition.row_count && self.partition.input_position == InputPosition::Inside {
             self.restore_input_row();
             return Ok(());
         }
 
         // The first buffered row to be loaded displaces the input's current row, which is saved.
-        match self.partition.loaded_row.replace(row) {
+        match self.partition.loaded_row_position.replace(row) {
             Some(loaded_row) if loaded_row == row => return Ok(()),
             Some(_) => {}
             None => self.swap_input_row(),
         }
-        self.execution.deserialize(&self.node.input.output, self.partition.record(row)?.1)
+        self.execution.deserialize(&self.node.input.output, self.partition.peer_group_and_row(row)?.1)
     }
 
     pub fn eval(&mut self, scalar: &Scalar, row: usize) -> SqlResult<Value> {
@@ -183,8 +186,15 @@ impl PartitionReader<'_, '_> {
     }
 
     /// Appends the input's current row to the partition.
-    fn append(&mut self) -> SqlResult<()> {
-        let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
+    fn append_input_row(&mut self) -> SqlResult<()> {
+        let Partition {
+            buffered_rows: store,
+            row_count: length,
+            last_peer_group: last_group,
+            key_buffer: key,
+            order_key,
+            ..
+        } = &mut *self.partition;
         // Rows with equal ORDER BY keys form a peer group. These are numbered from 0 in each partition.
         self.execution.encode_group(&self.node.order, key)?;
         let starts_peer_group = starts_group(order_key, key);
@@ -200,16 +210,16 @@ impl PartitionReader<'_, '_> {
 
     /// Puts the input's current row back into the registers, if a buffered row has taken its place.
     fn restore_input_row(&mut self) {
-        if self.partition.loaded_row.take().is_some() {
+        if self.partition.loaded_row_position.take().is_some() {
             self.swap_input_row();
         }
     }
 
-    /// Exchanges the input's registers with `input_row`.
+    /// Exchanges the input's registers with `saved_input_row`.
     fn swap_input_row(&mut self) {
         let columns = &self.node.input.output;
-        self.partition.input_row.resize(columns.len(), Value::Null);
-        for (column, value) in columns.iter().zip(&mut self.partition.input_row) {
+        self.partition.saved_input_row.resize(columns.len(), Value::Null);
+        for (column, value) in columns.iter().zip(&mut self.partition.saved_input_row) {
             std::mem::swap(&mut self.execution.state.registers[column.index()], value);
         }
     }

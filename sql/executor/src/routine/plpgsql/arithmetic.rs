@@ -155,7 +155,7 @@ impl IntegerExpr {
     pub(super) fn evaluate(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
             IntegerExpr::Constant(constant) => Some(*constant),
-            IntegerExpr::Variable(id) => as_integer(call.values.get(*id)?),
+            IntegerExpr::Variable(id) => as_integer(call.variable_values.get(*id)?),
             _ => self.evaluate_compound(call, binding),
         }
     }
@@ -174,12 +174,12 @@ impl IntegerExpr {
                 }
             }
             IntegerExpr::Element(id, index) => {
-                let Value::Array(array) = call.values.get(*id)? else { return None };
+                let Value::Array(array) = call.variable_values.get(*id)? else { return None };
                 let [ArrayDim { lower, .. }] = array.dims[..] else { return None };
                 let offset = index.evaluate(call, binding)?.checked_sub(i64::from(lower))?;
                 as_integer(array.values.get(usize::try_from(offset).ok()?)?.as_ref()?)
             }
-            IntegerExpr::Field(position) => as_integer(&binding.argument(*position, call).ok()?),
+            IntegerExpr::Field(position) => as_integer(&binding.parameter_value(*position, call).ok()?),
             IntegerExpr::Constant(_) | IntegerExpr::Variable(_) => self.evaluate(call, binding),
         }
     }

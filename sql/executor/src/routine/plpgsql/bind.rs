@@ -45,24 +45,24 @@ impl VariableBinding {
     /// Returns whether the analysed statement suits the current types of the variables.
     #[inline]
     pub(super) fn matches_variable_types(&self, call: &FunctionCall<'_, '_>) -> bool {
-        self.variable_row_shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
+        self.variable_row_shapes.iter().all(|(id, shape)| call.variable_row_shapes[*id] == *shape)
     }
 
     /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
     /// if its record has lost it, and with 42804 if its type has changed since the analysis.
     #[inline]
-    pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
+    pub(super) fn parameter_value(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
         let VariableParameter { variable, field, oid: analysed_oid, .. } = &self.parameters[position];
-        let Some((field_index, name)) = field else { return Ok(call.values[*variable].clone()) };
+        let Some((field_index, name)) = field else { return Ok(call.variable_values[*variable].clone()) };
 
         // The field is usually where it was at the analysis. Otherwise it is looked up by name.
-        let unchanged_shape = call.shapes[*variable]
+        let unchanged_shape = call.variable_row_shapes[*variable]
             .as_ref()
             .filter(|candidate| candidate.fields.get(*field_index).is_some_and(|field| field.name == *name));
         let (shape, field_index) = match unchanged_shape {
             Some(shape) => (shape, *field_index),
-            None if *field_index == SYSTEM_COLUMN_POSITION => return call.system_column(*variable, name),
-            None => call.field(*variable, name)?,
+            None if *field_index == SYSTEM_COLUMN_POSITION => return call.system_column_value(*variable, name),
+            None => call.find_record_field(*variable, name)?,
         };
 
         if shape.fields[field_index].oid != *analysed_oid {
@@ -73,41 +73,41 @@ impl VariableBinding {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
 
-        Ok(match &call.values[*variable] {
+        Ok(match &call.variable_values[*variable] {
             Value::Record(row) => row.values.get(field_index).cloned().unwrap_or(Value::Null),
             _ => Value::Null,
         })
     }
 
-    /// Returns the current values of all parameters. Fails like [`VariableBinding::argument`].
-    pub(super) fn arguments(&self, call: &FunctionCall<'_, '_>) -> Result<Vec<Value>> {
-        (0..self.parameters.len()).map(|position| self.argument(position, call)).collect()
+    /// Returns the current values of all parameters. Fails like [`VariableBinding::parameter_value`].
+    pub(super) fn parameter_values(&self, call: &FunctionCall<'_, '_>) -> Result<Vec<Value>> {
+        (0..self.parameters.len()).map(|position| self.parameter_value(position, call)).collect()
     }
 }
 
 /// The variables that one statement can see.
-pub(super) struct Binder<'c, 'a, 'b> {
-    call: &'c FunctionCall<'a, 'b>,
+pub(super) struct VariableBinder<'c, 'a, 'b> {
+    function_call: &'c FunctionCall<'a, 'b>,
     scope: Scope,
     pub binding: RefCell<VariableBinding>,
 }
 
-impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
+impl<'c, 'a, 'b> VariableBinder<'c, 'a, 'b> {
     pub(super) fn new(call: &'c FunctionCall<'a, 'b>, scope: Scope) -> Self {
-        Binder { call, scope, binding: RefCell::default() }
+        VariableBinder { function_call: call, scope, binding: RefCell::default() }
     }
 
     /// Returns the reference to a variable or a field. Each gets one parameter, however often it is used.
-    fn reference(&self, parameter: VariableParameter) -> Expr {
+    fn parameter_expr_for(&self, parameter: VariableParameter) -> Expr {
         let mut binding = self.binding.borrow_mut();
         let id = parameter.variable;
         // The analysis depends on the shape of a row that is used as a whole, so that is remembered.
-        let is_row = self.call.function.program.variables[id].data_type.class != TypeClass::Scalar;
+        let is_row = self.function_call.function.program.variables[id].data_type.class != TypeClass::Scalar;
         if is_row
             && parameter.field.is_none()
             && binding.variable_row_shapes.iter().all(|(other_id, _)| *other_id != id)
         {
-            binding.variable_row_shapes.push((id, self.call.shapes[id].clone()));
+            binding.variable_row_shapes.push((id, self.function_call.variable_row_shapes[id].clone()));
         }
 
         let index = binding.parameters.iter().position(|other| *other == parameter).unwrap_or(binding.parameters.len());
@@ -120,9 +120,9 @@ impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
     }
 }
 
-impl Variables for Binder<'_, '_, '_> {
+impl Variables for VariableBinder<'_, '_, '_> {
     fn precedence(&self) -> Precedence {
-        match self.call.function.program.options.variable_conflict {
+        match self.function_call.function.program.options.variable_conflict {
             VariableConflict::Error => Precedence::Neither,
             VariableConflict::UseVariable => Precedence::Variable,
             VariableConflict::UseColumn => Precedence::Column,
@@ -131,7 +131,7 @@ impl Variables for Binder<'_, '_, '_> {
 
     fn named(&self, names: &[&str], is_row: bool, is_required: bool) -> Result<Option<Expr>> {
         let parts = Vec::from_iter(names.iter().copied().chain(is_row.then_some("*")));
-        let Some((variable, used_names)) = self.call.function.program.lookup(self.scope, &parts) else {
+        let Some((variable, used_names)) = self.function_call.function.program.lookup(self.scope, &parts) else {
             return Ok(None);
         };
 
@@ -142,9 +142,9 @@ impl Variables for Binder<'_, '_, '_> {
             _ => return Ok(None),
         };
 
-        match self.call.parameter(variable, field) {
+        match self.function_call.variable_as_parameter(variable, field) {
             Err(_) if !is_required => Ok(None),
-            parameter => Ok(Some(self.reference(parameter?))),
+            parameter => Ok(Some(self.parameter_expr_for(parameter?))),
         }
     }
 
@@ -167,15 +167,15 @@ impl Variables for Binder<'_, '_, '_> {
 
         // Each field becomes a parameter of its own.
         let field_reference = |(field_index, name): (usize, &String)| {
-            let shape = self.call.shape_of(variable)?;
+            let shape = self.function_call.variable_row_shape(variable)?;
             let field = Some((field_index, name.clone()));
             let oid = shape.fields[field_index].oid;
             let type_mod = shape.fields[field_index].type_mod;
             let collation = shape.collation(field_index);
-            Ok((name.clone(), self.reference(VariableParameter { variable, field, oid, type_mod, collation })))
+            Ok((name.clone(), self.parameter_expr_for(VariableParameter { variable, field, oid, type_mod, collation })))
         };
 
-        let names = self.call.shape_of(variable)?.fields.iter().map(|field| &field.name);
+        let names = self.function_call.variable_row_shape(variable)?.fields.iter().map(|field| &field.name);
         names.enumerate().map(field_reference).collect::<Result<_>>().map(Some)
     }
 
@@ -187,20 +187,20 @@ impl Variables for Binder<'_, '_, '_> {
 impl FunctionCall<'_, '_> {
     /// Returns a system column of OLD or NEW, which is NULL if the trigger has no such row.
     #[cold]
-    fn system_column(&self, variable: VariableId, name: &str) -> Result<Value> {
-        let columns = self.system_columns.get(variable).filter(|_| !self.values[variable].is_null());
+    fn system_column_value(&self, variable: VariableId, name: &str) -> Result<Value> {
+        let columns = self.system_columns.get(variable).filter(|_| !self.variable_values[variable].is_null());
         columns.map_or(Ok(Value::Null), |columns| columns.get(name))
     }
 
     /// Describes a variable, or a field of it, as a parameter.
-    fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<VariableParameter> {
+    fn variable_as_parameter(&self, variable: VariableId, field: Option<&str>) -> Result<VariableParameter> {
         let Some(name) = field else {
-            let (oid, type_mod) = self.type_of(variable);
-            let collation = self.function.collation_of(variable);
+            let (oid, type_mod) = self.variable_type(variable);
+            let collation = self.function.variable_collation(variable);
             return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
         };
 
-        let (shape, field_index) = match self.field(variable, name) {
+        let (shape, field_index) = match self.find_record_field(variable, name) {
             // Only NEW and OLD of a trigger have system columns.
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
                 let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());

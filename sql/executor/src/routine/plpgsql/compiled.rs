@@ -28,7 +28,7 @@ use super::{
 use crate::routine::{data_type, frame::CallFrame};
 
 /// The number of functions at which a thread's cache is emptied.
-const MAX_FUNCTIONS: usize = 1024;
+const MAX_CACHED_FUNCTIONS: usize = 1024;
 /// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
 const MAX_VARIANTS_PER_FUNCTION: usize = 128;
 /// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
@@ -78,7 +78,7 @@ pub(super) struct CompiledFunction {
     definition: Option<Arc<Function>>,
     declared_types: DeclaredTypes,
     /// The generations of the catalog views in which `declared_types` has been checked.
-    checked_generations: RefCell<VecDeque<u64>>,
+    checked_catalog_generations: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
     trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
     /// The last argument of [`CompiledFunction::domain_and_element_type`], with its result.
@@ -91,7 +91,7 @@ pub(super) fn boolean_setting(name: &str, default: bool, runtime: &Runtime<'_>) 
 }
 
 /// Returns the parser options that the session's settings choose.
-fn options(runtime: &Runtime<'_>) -> Options {
+fn parser_options(runtime: &Runtime<'_>) -> Options {
     let conflict = runtime.setting("plpgsql.variable_conflict").unwrap_or_default().to_ascii_lowercase();
     Options {
         variable_conflict: VariableConflict::named(&conflict).unwrap_or_default(),
@@ -144,7 +144,7 @@ impl CompiledFunction {
         // The cached form is stale if the function was replaced, or if a type name in it now means another type.
         if let Some(cached) = cached
             && cached.definition.as_ref().is_some_and(|definition| is_same_definition(definition, function))
-            && cached.has_same_types(frame)
+            && cached.has_same_declared_types(frame)
         {
             return Ok(cached);
         }
@@ -154,7 +154,7 @@ impl CompiledFunction {
         let compiled = Rc::new(CompiledFunction::compile_function(frame, function, variant, result_type)?);
 
         FUNCTIONS.with_borrow_mut(|functions| {
-            if functions.len() >= MAX_FUNCTIONS {
+            if functions.len() >= MAX_CACHED_FUNCTIONS {
                 functions.clear();
             }
             let forms = functions.entry(function.oid).or_default();
@@ -171,8 +171,13 @@ impl CompiledFunction {
     }
 
     /// Parses the code of DO, which is not cached.
-    pub(super) fn compile_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
-        CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
+    pub(super) fn compile_do_block(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
+        CompiledFunction::parse(
+            frame,
+            code,
+            &parser::do_block_signature(parser_options(&frame.runtime())),
+            checks_syntax,
+        )
     }
 
     /// Parses a body. The fields that describe parameters and result keep the defaults that suit a DO block.
@@ -194,7 +199,7 @@ impl CompiledFunction {
             variant: FunctionVariant::default(),
             definition: None,
             declared_types,
-            checked_generations: RefCell::new([frame.generation()].into()),
+            checked_catalog_generations: RefCell::new([frame.catalog_view_generation()].into()),
             trigger_row_shape: RefCell::default(),
             last_type_properties: Cell::default(),
             program,
@@ -225,7 +230,7 @@ impl CompiledFunction {
         }
 
         let runtime = frame.runtime();
-        let view = frame.view();
+        let view = frame.catalog_view();
         let session = frame.session_snapshot();
         let columns = frame.analyzer(&view, &session).resolve_outputs(function, &variant.argument_types)?;
 
@@ -244,7 +249,7 @@ impl CompiledFunction {
         // The output parameters form a row if there are several. A procedure returns a row even for one.
         let fields = Vec::from_iter(columns.into_iter().map(|(name, oid)| ResultColumn { name, oid, type_mod: -1 }));
         let has_output_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
-        let signature = parser::signature(function, &parameter_types, result_type, options(&runtime));
+        let signature = parser::signature(function, &parameter_types, result_type, parser_options(&runtime));
         let checks_syntax = false;
         let parsed = CompiledFunction::parse(frame, &function.source, &signature, checks_syntax)?;
 
@@ -262,27 +267,27 @@ impl CompiledFunction {
     }
 
     /// Returns whether the declared types still mean the same. One that has left the search path is kept.
-    fn has_same_types(&self, frame: &CallFrame<'_>) -> bool {
+    fn has_same_declared_types(&self, frame: &CallFrame<'_>) -> bool {
         // A generation identifies one catalog version with its user and search path. Each needs checking only once.
-        let generation = frame.generation();
-        if self.declared_types.is_empty() || self.checked_generations.borrow().contains(&generation) {
+        let generation = frame.catalog_view_generation();
+        if self.declared_types.is_empty() || self.checked_catalog_generations.borrow().contains(&generation) {
             return true;
         }
 
         // Resolve each declared type name again. One that no longer resolves is fine while its old type exists.
         let runtime = frame.runtime();
         runtime.activate();
-        let view = frame.view();
+        let view = frame.catalog_view();
         let session = frame.session_snapshot();
         let mut analyzer = frame.analyzer(&view, &session);
         let is_same =
-            self.declared_types.iter().all(|(name, before)| match parser::declared_type(name, &mut analyzer) {
+            self.declared_types.iter().all(|(name, before)| match parser::look_up_declared_type(name, &mut analyzer) {
                 Ok(Some(now)) => *before == Some(now),
                 _ => before.is_none_or(|before| view.catalog.type_of(before.oid).is_some()),
             });
 
         if is_same {
-            let mut checked_generations = self.checked_generations.borrow_mut();
+            let mut checked_generations = self.checked_catalog_generations.borrow_mut();
             checked_generations.truncate(MAX_CHECKED_GENERATIONS - 1);
             checked_generations.push_front(generation);
         }
@@ -290,7 +295,7 @@ impl CompiledFunction {
     }
 
     /// Returns the oid of a variable's collation: the declared one, or else that of the call. 0 if neither is set.
-    pub(super) fn collation_of(&self, id: VariableId) -> u32 {
+    pub(super) fn variable_collation(&self, id: VariableId) -> u32 {
         match self.program.variables[id].data_type.collation {
             0 => self.variant.collation.unwrap_or(0),
             declared => declared,
@@ -312,7 +317,7 @@ impl CompiledFunction {
     }
 
     /// Returns the row type of a trigger's table.
-    pub(super) fn table_shape(&self, table: &Relation) -> Rc<RowShape> {
+    pub(super) fn trigger_table_shape(&self, table: &Relation) -> Rc<RowShape> {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
         let is_current = |shape: &Rc<RowShape>| {
             (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())

@@ -17,15 +17,15 @@ use plpgsql::{Sql, SqlMode};
 
 use super::{
     FunctionCall,
-    bind::Binder,
-    query::{AnalysedQuery, RowConsumer, RowSource, with_sql_context, with_statement},
-    syntax::inline_code,
+    bind::VariableBinder,
+    query::{AnalysedQuery, RowConsumer, RowSource, with_parsed_statement, with_sql_error_context},
+    syntax::do_block_code,
     types::{RowShape, TypedValue},
 };
 use crate::routine::{
     frame::{CallFrame, command_name},
     sql::has_time_constant,
-    utility::{self, parse_one},
+    utility::{self, parse_single_statement},
 };
 
 /// The most statements of EXECUTE that are kept for one version of the catalog.
@@ -62,11 +62,11 @@ impl DynamicQueries {
     }
 }
 
-fn parameters_for(values: &[TypedValue]) -> Parameters {
+fn parameter_types_of(values: &[TypedValue]) -> Parameters {
     Parameters { types: values.iter().map(|typed| typed.oid).collect(), is_open: false }
 }
 
-fn source_of(query: Rc<AnalysedQuery>, values: &[TypedValue]) -> RowSource {
+fn query_row_source(query: Rc<AnalysedQuery>, values: &[TypedValue]) -> RowSource {
     RowSource::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
 }
 
@@ -79,15 +79,15 @@ pub(super) fn execute(
 ) -> Result<RowSource> {
     // The name of a transition table means something else in each trigger.
     let is_cacheable = frame.runtime().call_scope().transition_tables.is_empty();
-    if is_cacheable && let Some(query) = frame.view().dynamic_queries.get(text, values) {
-        purpose.check(&query, text)?;
+    if is_cacheable && let Some(query) = frame.catalog_view().dynamic_queries.get(text, values) {
+        purpose.check_query_returns_rows(&query, text)?;
         // Locking fails if the catalog has changed meanwhile. The text is then analysed again.
-        if with_sql_context(SqlMode::Statement, text, || query.lock(frame))? {
-            return Ok(source_of(query, values));
+        if with_sql_error_context(SqlMode::Statement, text, || query.try_lock_tables(frame))? {
+            return Ok(query_row_source(query, values));
         }
     }
 
-    let statements = with_sql_context(SqlMode::Statement, text, || parse(text))?;
+    let statements = with_sql_error_context(SqlMode::Statement, text, || parse(text))?;
     if statements.len() != 1 {
         match purpose {
             RowConsumer::Execute => {}
@@ -105,18 +105,18 @@ pub(super) fn execute(
     let mut source = RowSource::Count(0);
     for parsed in &statements {
         // The previous statement runs before this one is analysed, because it may create what this one needs.
-        with_sql_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
+        with_sql_error_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
         source = if parsed.kind() == Kind::Rows {
-            with_sql_context(SqlMode::Statement, text, || analyse_and_lock(frame, parsed, values))?
+            with_sql_error_context(SqlMode::Statement, text, || analyse_and_lock_tables(frame, parsed, values))?
         } else {
-            check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
+            check_utility_allowed(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
             let may_commit = false;
-            with_sql_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, may_commit))?
+            with_sql_error_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, may_commit))?
         };
         if let RowSource::Query(query, _) = &source {
-            purpose.check(query, text)?;
+            purpose.check_query_returns_rows(query, text)?;
             if is_cacheable && statements.len() == 1 && parsed.kind() == Kind::Rows {
-                frame.view().dynamic_queries.insert(text, values, query);
+                frame.catalog_view().dynamic_queries.insert(text, values, query);
             }
         }
     }
@@ -124,27 +124,27 @@ pub(super) fn execute(
 }
 
 /// Analyses a query whose parameters have these values, and locks its tables.
-pub(super) fn analyse_and_lock(
+pub(super) fn analyse_and_lock_tables(
     frame: &CallFrame<'_>,
     parsed: &ParsedStatement,
     values: &[TypedValue],
 ) -> Result<RowSource> {
     loop {
-        let view = frame.view();
+        let view = frame.catalog_view();
         let session = frame.session_snapshot();
-        let analyzer = frame.analyzer(&view, &session).with_parameters(parameters_for(values));
+        let analyzer = frame.analyzer(&view, &session).with_parameters(parameter_types_of(values));
         let is_dynamic = true;
         let query = AnalysedQuery::new(frame, parsed, analyzer, is_dynamic)?;
         // If the catalog has changed during the wait for the locks, the query is analysed again.
-        if query.lock(frame)? {
-            return Ok(source_of(Rc::new(query), values));
+        if query.try_lock_tables(frame)? {
+            return Ok(query_row_source(Rc::new(query), values));
         }
     }
 }
 
 /// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transaction_message`
 /// is the message for a transaction command.
-fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transaction_message: &str) -> Result<()> {
+fn check_utility_allowed(parsed: &ParsedStatement, purpose: RowConsumer, transaction_message: &str) -> Result<()> {
     match parsed.node() {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
@@ -172,16 +172,17 @@ fn execute_utility(
     let source = match parsed.node() {
         Node::DoStmt(statement) => {
             check_writes("DO")?;
-            let code = inline_code(statement)?;
+            let code = do_block_code(statement)?;
             let is_volatile = true;
             let scope = runtime.call_scope().for_function(is_volatile, may_commit);
             let checks_syntax = true;
-            let result = StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope)?, code, checks_syntax));
-            result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
+            let result =
+                StackGuard::run(|| super::run_do_block(&CallFrame::new(&runtime, &scope)?, code, checks_syntax));
+            result.and_then(|_| frame.refresh_catalog_view()).map(|()| RowSource::Count(0))
         }
         Node::ExplainStmt(statement) => {
             check_writes("EXPLAIN")?;
-            explain(frame, statement, &inline_parameters(frame, parsed, values)?)
+            explain(frame, statement, &text_with_inlined_parameters(frame, parsed, values)?)
         }
         Node::VariableShowStmt(show) => {
             // SHOW runs as the equivalent query.
@@ -193,14 +194,14 @@ fn execute_utility(
                     format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
                 }
             };
-            analyse_and_lock(frame, &parse_one(&text)?, &[])
+            analyse_and_lock_tables(frame, &parse_single_statement(&text)?, &[])
         }
         Node::FetchStmt(_) => {
             let fetch = Fetch::of(parsed)?;
             let session = frame.session()?;
             let shape = RowShape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
             let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
-            frame.refresh()?;
+            frame.refresh_catalog_view()?;
             if fetch.moves {
                 // As in PostgreSQL, EXECUTE of a MOVE sets ROW_COUNT to 0.
                 return Ok(RowSource::Count(0));
@@ -210,8 +211,8 @@ fn execute_utility(
             let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
             Ok(RowSource::Rows(shape, rows))
         }
-        Node::ExecuteStmt(statement) => prepared_statement(frame, statement),
-        _ => frame.run_utility(&inline_parameters(frame, parsed, values)?).map(RowSource::Count),
+        Node::ExecuteStmt(statement) => bind_prepared_statement(frame, statement),
+        _ => frame.run_utility(&text_with_inlined_parameters(frame, parsed, values)?).map(RowSource::Count),
     };
     // A position would refer to a text that the function has not written.
     source.map_err(|error| error.with_position(None))
@@ -219,7 +220,11 @@ fn execute_utility(
 
 /// Returns the text of a utility statement with the values of its parameters written as constants. Fails with 0A000 if
 /// EXPLAIN reads a transition table, because the session runs it outside of the trigger.
-fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[TypedValue]) -> Result<String> {
+fn text_with_inlined_parameters(
+    frame: &CallFrame<'_>,
+    parsed: &ParsedStatement,
+    values: &[TypedValue],
+) -> Result<String> {
     let explains_in_trigger =
         matches!(parsed.node(), Node::ExplainStmt(_)) && !frame.runtime().call_scope().transition_tables.is_empty();
 
@@ -228,7 +233,7 @@ fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[
     }
 
     utility::inline_parameter_values(frame, parsed, |analyzer, node| {
-        let mut query = analyzer.with_parameters(parameters_for(values)).statement(node)?;
+        let mut query = analyzer.with_parameters(parameter_types_of(values)).statement(node)?;
         let mut reads_transition = false;
         tree::each_relation(&mut query, &mut |relation| {
             reads_transition |= relation.cte.as_ref().is_some_and(|cte| cte.transition)
@@ -257,12 +262,12 @@ fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result
 
     let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
     let column = ResultColumn { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
-    frame.refresh().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
+    frame.refresh_catalog_view().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
 }
 
 /// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
 /// arguments.
-fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<RowSource> {
+fn bind_prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<RowSource> {
     let name = statement.name.as_deref().unwrap_or_default();
     let (source, types) = frame.session()?.prepared_statement(name)?;
     if !types.is_empty() && types.len() != statement.params.len() {
@@ -271,13 +276,13 @@ fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<
         return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
     }
 
-    let parsed = parse_one(&source)?;
+    let parsed = parse_single_statement(&source)?;
     if parsed.kind() != Kind::Rows {
         return Err(not_yet("EXECUTE of a statement that is no query or change"));
     }
 
     let runtime = frame.runtime();
-    let view = frame.view();
+    let view = frame.catalog_view();
     let session = frame.session_snapshot();
     let mut analyzer = frame.analyzer(&view, &session);
 
@@ -301,28 +306,28 @@ fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<
         values.push(TypedValue::new(argument.eval(&mut RowEnvironment::new(&[], &[], &runtime))?, declared_type));
     }
 
-    analyse_and_lock(frame, &parsed, &values)
+    analyse_and_lock_tables(frame, &parsed, &values)
 }
 
 impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
     pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
         // A utility statement takes no parameters, so the values of variables are written into its text as constants.
-        let parsed = with_statement(sql, |parsed| {
-            let binder = Binder::new(self, sql.scope);
+        let parsed = with_parsed_statement(sql, |parsed| {
+            let binder = VariableBinder::new(self, sql.scope);
             let text = utility::inline_parameter_values(self.frame, parsed, |analyzer, node| {
                 let query = analyzer.with_variables(&binder).statement(node)?;
-                Ok((query, binder.binding.borrow().arguments(self)?))
+                Ok((query, binder.binding.borrow().parameter_values(self)?))
             })?;
             if text == parsed.text() {
                 Ok(parsed.clone())
             } else {
-                parse_one(&text).map_err(|error| error.with_position(None))
+                parse_single_statement(&text).map_err(|error| error.with_position(None))
             }
         })?;
 
-        check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
+        check_utility_allowed(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
         let may_commit = true;
-        with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], may_commit))
+        with_sql_error_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], may_commit))
     }
 }

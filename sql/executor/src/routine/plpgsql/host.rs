@@ -7,7 +7,7 @@ use super::{
     FunctionCall,
     compiled::boolean_setting,
     rows::LoopRows,
-    syntax::{condition_states, error_to_report, extra_check_level, report_to_error},
+    syntax::{error_to_report, extra_check_level, report_to_error, sqlstates_for_condition},
     types::{TypedValue, cast},
     variables::Row,
 };
@@ -38,7 +38,7 @@ impl Host for FunctionCall<'_, '_> {
         error.with_position(None).with_context(line)
     }
     fn condition_state(name: &str) -> Option<String> {
-        condition_states(name).into_iter().next()
+        sqlstates_for_condition(name).into_iter().next()
     }
     #[inline]
     fn constant(constant: Constant) -> TypedValue {
@@ -86,23 +86,23 @@ impl Host for FunctionCall<'_, '_> {
     }
 
     fn read(&self, variable: VariableId) -> TypedValue {
-        self.value_of(variable)
+        self.variable_value(variable)
     }
     #[inline]
     fn set(&mut self, variable: VariableId, constant: Constant) {
-        overwrite(&mut self.values[variable], Self::constant(constant).value);
+        overwrite(&mut self.variable_values[variable], Self::constant(constant).value);
     }
     fn assign(&mut self, target: &Target, value: TypedValue) -> Result<()> {
-        self.store_target(target, value)
+        self.assign_target(target, value)
     }
     fn assign_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
-        self.store_expression(target, expression)
+        self.run_assignment(target, expression)
     }
     fn assign_row(&mut self, destination: &Destination, row: Row) -> Result<()> {
-        self.store_row(destination, &row.shape, row.values)
+        self.assign_row_values(destination, &row.shape, row.values)
     }
     fn assign_element(&mut self, destination: &Destination, value: TypedValue) -> Result<()> {
-        self.store_array_element(destination, value)
+        self.assign_foreach_element(destination, value)
     }
 
     fn evaluate(&mut self, expression: &Sql) -> Result<TypedValue> {
@@ -128,21 +128,21 @@ impl Host for FunctionCall<'_, '_> {
         runtime.output(typed.oid, &typed.value).map(Some)
     }
     fn elements(&self, array: TypedValue, slice: usize, destination: &Destination) -> Result<Vec<TypedValue>> {
-        self.split_array(array, slice, destination)
+        self.split_foreach_array(array, slice, destination)
     }
 
     fn execute(&mut self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
         self.run_for_first_row(command, limit)
     }
     fn describe_parameters(&mut self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
-        self.list_parameters(command)
+        self.format_strict_parameters(command)
     }
     fn call(&mut self, statement: &Sql) -> Result<()> {
         self.call_procedure(statement)
     }
 
     fn open_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
-        self.start_loop(command)
+        self.start_query_loop(command)
     }
     fn cursor_rows(&mut self, cursor: &str) -> Result<LoopRows> {
         self.start_cursor_loop(cursor)
@@ -173,14 +173,14 @@ impl Host for FunctionCall<'_, '_> {
     }
 
     fn check_result(&self, value: &TypedValue) -> Result<()> {
-        self.check_is_row(value)
+        self.check_result_is_row(value)
     }
     fn return_next(&mut self, expression: Option<&Sql>) -> Result<()> {
         let value = expression.map(|expression| self.eval_return_next(expression)).transpose()?;
         self.add_result(value)
     }
     fn return_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
-        self.add_query_rows(command)
+        self.run_return_query(command)
     }
     fn finish(&mut self, value: Option<TypedValue>) -> Result<()> {
         // The final RETURN of a set-returning function adds no value.
@@ -195,7 +195,7 @@ impl Host for FunctionCall<'_, '_> {
         if let Some(session) = self.frame.runtime().host().statements() {
             session.end_subtransaction(handle, keeps)?;
         }
-        self.frame.refresh()
+        self.frame.refresh_catalog_view()
     }
     fn end_transaction(&mut self, commits: bool, chains: bool) -> Result<()> {
         // In an atomic context, such as a function or a transaction block, the caller owns the transaction.
@@ -208,6 +208,6 @@ impl Host for FunctionCall<'_, '_> {
         }
 
         self.frame.session()?.end_transaction(commits, chains)?;
-        self.frame.refresh()
+        self.frame.refresh_catalog_view()
     }
 }

@@ -43,7 +43,7 @@ use self::{
 pub(super) use self::{
     compiled::clear_cache,
     dynamic::DynamicQueries,
-    parse::{INLINE_NAME, validate_inline},
+    parse::{DO_BLOCK_NAME, validate_do_block},
     results::ResultSet,
     types::TypeCache,
 };
@@ -54,10 +54,10 @@ struct FunctionCall<'a, 'b> {
     frame: &'a CallFrame<'b>,
     function: &'a CompiledFunction,
     /// The values of the variables. A simple expression reads them in place, as its registers.
-    values: Vec<Value>,
+    variable_values: Vec<Value>,
     /// For each variable that is not a scalar: the type and the fields of its current value.
-    shapes: Vec<Option<Rc<RowShape>>>,
-    results: CallResult,
+    variable_row_shapes: Vec<Option<Rc<RowShape>>>,
+    call_result: CallResult,
     /// The number of running FOR loops over a statement that writes.
     data_modifying_loop_count: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
@@ -74,9 +74,9 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
         FunctionCall {
             frame,
             function,
-            values,
-            shapes,
-            results,
+            variable_values: values,
+            variable_row_shapes: shapes,
+            call_result: results,
             data_modifying_loop_count: 0,
             last_fetched_statement: None,
             system_columns: &[],
@@ -86,7 +86,7 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
     fn run(mut self) -> Result<ResultSet> {
         let function = self.function;
         plpgsql::run(&function.program, &function.name, &mut self)?;
-        Ok(self.results.values)
+        Ok(self.call_result.values)
     }
 }
 
@@ -113,9 +113,9 @@ pub(super) fn run_function(
     for (id, value, value_type) in outputs.chain(inputs) {
         let declared = function.program.variables[id].data_type;
         match declared.class {
-            TypeClass::Scalar => call.values[id] = value,
-            TypeClass::Composite => call.store(id, TypedValue::new(value, declared.oid))?,
-            TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, value_type))?,
+            TypeClass::Scalar => call.variable_values[id] = value,
+            TypeClass::Composite => call.assign_variable(id, TypedValue::new(value, declared.oid))?,
+            TypeClass::Record | TypeClass::Any => call.assign_variable(id, TypedValue::new(value, value_type))?,
         }
     }
 
@@ -123,8 +123,8 @@ pub(super) fn run_function(
 }
 
 /// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
-pub(super) fn run_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
-    let function = CompiledFunction::compile_inline(frame, code, checks_syntax)?;
+pub(super) fn run_do_block(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
+    let function = CompiledFunction::compile_do_block(frame, code, checks_syntax)?;
     FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?).run()
 }
 
@@ -146,7 +146,7 @@ pub(super) fn run_trigger(
     }
 
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::TRIGGER, None, Some(trigger.oid))?;
-    let shape = function.table_shape(table);
+    let shape = function.trigger_table_shape(table);
     let mut call = FunctionCall::new(frame, &function, CallResult::for_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
 
@@ -168,11 +168,11 @@ pub(super) fn run_trigger(
         if arguments.is_empty() { Value::Null } else { Value::Array(Box::new(Array::vector(arguments))) },
     ];
 
-    for (variable, value) in call.values.iter_mut().zip(values) {
+    for (variable, value) in call.variable_values.iter_mut().zip(values) {
         *variable = value;
     }
     // NEW and OLD have the table's shape even while they are NULL.
-    for variable_shape in call.shapes.iter_mut().take(2) {
+    for variable_shape in call.variable_row_shapes.iter_mut().take(2) {
         *variable_shape = Some(Rc::clone(&shape));
     }
 
@@ -187,7 +187,7 @@ pub(super) fn run_event_trigger(frame: &CallFrame<'_>, definition: &Arc<Function
     // An event trigger has no trigger oid. `Some(0)` still marks the call as one by a trigger.
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::VOID, None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
-    for (variable, value) in call.values.iter_mut().zip(variables) {
+    for (variable, value) in call.variable_values.iter_mut().zip(variables) {
         *variable = Value::text(value);
     }
     call.run().map(drop)

@@ -12,11 +12,11 @@ use plpgsql::{
     ExtraCheck, Options, Parameter, Program, Report, Resolver, Returns, Signature, Type, TypeClass, TypeName,
 };
 
-use super::syntax::{condition_states, error_to_report, extra_check_level, report_to_error, tokenize};
+use super::syntax::{error_to_report, extra_check_level, report_to_error, sqlstates_for_condition, tokenize};
 use crate::routine::data_type;
 
 /// The name under which the code of DO appears in messages.
-pub(in crate::routine) const INLINE_NAME: &str = "inline_code_block";
+pub(in crate::routine) const DO_BLOCK_NAME: &str = "inline_code_block";
 
 /// The variables of a trigger function (manual, 43.10.1). They are the first ones of its program, in this order.
 pub(super) const TRIGGER_VARIABLES: [(&str, u32); 12] = [
@@ -39,7 +39,7 @@ const EVENT_TRIGGER_VARIABLES: [(&str, u32); 2] = [("tg_event", oid::TEXT), ("tg
 pub(super) type DeclaredTypes = Vec<(TypeName, Option<Type>)>;
 
 /// Describes a type as the type of a variable.
-fn variable_type(type_oid: u32, modifier: i32) -> Type {
+fn describe_variable_type(type_oid: u32, modifier: i32) -> Type {
     let class = match type_oid {
         oid::RECORD => TypeClass::Record,
         _ if data_type::is_composite(data_type::base(type_oid)) => TypeClass::Composite,
@@ -49,7 +49,7 @@ fn variable_type(type_oid: u32, modifier: i32) -> Type {
 }
 
 /// Looks up `table.column%TYPE`, which has the column's collation.
-fn column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option<Type>> {
+fn look_up_column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option<Type>> {
     let Some((column, table @ [_, ..])) = parts.split_last() else { return Ok(None) };
     let table = analyzer.relation_named(table)?;
     let Some((_, column)) = table.column_named(column) else {
@@ -58,25 +58,25 @@ fn column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option<Type>> 
     };
 
     let collation = if column.collation == pg::collation::DEFAULT { 0 } else { column.collation };
-    Ok(Some(Type { collation, ..variable_type(column.ty, column.typmod) }))
+    Ok(Some(Type { collation, ..describe_variable_type(column.ty, column.typmod) }))
 }
 
 /// Looks up the type of a declaration; see [`Resolver::data_type`].
-pub(super) fn declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>) -> Result<Option<Type>> {
+pub(super) fn look_up_declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>) -> Result<Option<Type>> {
     match name {
         TypeName::Written(text) => {
             let (type_oid, modifier) =
                 analyzer.type_name(&pg::parsed::type_name(text)?).map_err(|error| error.at(0))?;
-            Ok(Some(variable_type(type_oid, modifier)))
+            Ok(Some(describe_variable_type(type_oid, modifier)))
         }
-        TypeName::Column(parts) => column_type(&Vec::from_iter(parts.iter().map(String::as_str)), analyzer),
+        TypeName::Column(parts) => look_up_column_type(&Vec::from_iter(parts.iter().map(String::as_str)), analyzer),
         TypeName::Row(parts) => {
             let table = analyzer.relation_named(&Vec::from_iter(parts.iter().map(String::as_str)))?;
             if table.row_type == 0 {
                 let message = format!("relation \"{}\" does not have a composite type", table.name);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            Ok(Some(variable_type(table.row_type, -1)))
+            Ok(Some(describe_variable_type(table.row_type, -1)))
         }
     }
 }
@@ -91,7 +91,7 @@ struct CatalogResolver<'a> {
 impl Resolver for CatalogResolver<'_> {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>, Report> {
         let data_type =
-            declared_type(name, &mut self.analyzer.borrow_mut()).map_err(|error| error_to_report(&error))?;
+            look_up_declared_type(name, &mut self.analyzer.borrow_mut()).map_err(|error| error_to_report(&error))?;
         self.declared_types.borrow_mut().push((name.clone(), data_type));
         Ok(data_type)
     }
@@ -139,7 +139,7 @@ impl Resolver for CatalogResolver<'_> {
     }
 
     fn condition(&self, name: &str) -> Vec<String> {
-        condition_states(name)
+        sqlstates_for_condition(name)
     }
 }
 
@@ -162,7 +162,8 @@ pub(super) fn parse_body(
 
 /// Returns the signature of a function for these types of all its parameters, and this type of its result.
 pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u32, options: Options) -> Signature {
-    let variable = |names: Vec<String>, type_oid: u32| Parameter { names, data_type: variable_type(type_oid, -1) };
+    let variable =
+        |names: Vec<String>, type_oid: u32| Parameter { names, data_type: describe_variable_type(type_oid, -1) };
     // Each parameter is known as `$n`, and by its name if it has one.
     let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(index, type_oid)| {
         let name = function.arguments.get(index).map(|argument| argument.name.clone()).filter(|name| !name.is_empty());
@@ -194,9 +195,9 @@ pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u3
 }
 
 /// Returns the signature of the code of DO.
-pub(super) fn inline_signature(options: Options) -> Signature {
+pub(super) fn do_block_signature(options: Options) -> Signature {
     Signature {
-        name: INLINE_NAME.to_owned(),
+        name: DO_BLOCK_NAME.to_owned(),
         parameters: Vec::new(),
         returns: Returns::Void,
         is_set: false,
@@ -255,12 +256,12 @@ pub fn validate(
 }
 
 /// Checks the code of the DO `statement` like the body of a new function.
-pub(in crate::routine) fn validate_inline(
+pub(in crate::routine) fn validate_do_block(
     code: &str,
     statement: &str,
     catalog: &Arc<dyn Catalog>,
     session: &SessionSnapshot,
 ) -> Result<()> {
-    let parsed = parse_body(code, &inline_signature(Options::default()), catalog, session, true);
+    let parsed = parse_body(code, &do_block_signature(Options::default()), catalog, session, true);
     parsed.map(drop).map_err(|error| locate_in_statement(error, code, statement))
 }

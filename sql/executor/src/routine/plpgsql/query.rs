@@ -25,17 +25,17 @@ use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEnt
 use super::{
     FunctionCall,
     arithmetic::IntegerExpr,
-    bind::{Binder, VariableBinding},
+    bind::{VariableBinder, VariableBinding},
     dynamic,
     syntax::{report_to_error, with_internal_query},
     types::{RowShape, TypedValue, cast},
     variables::Row,
 };
 use crate::routine::{
-    cache::{PreparedStatement, register_types},
+    cache::{PreparedStatement, register_user_types},
     data_type,
     frame::CallFrame,
-    utility::parse_one,
+    utility::parse_single_statement,
 };
 
 /// The most analysed forms of one statement that are kept: for other users, search paths or types of records.
@@ -58,9 +58,9 @@ const OBJECT_ID_TYPES: [u32; 9] = [
 /// An analysed query, write or CALL.
 pub(super) struct AnalysedQuery {
     /// The statement itself, or what rules have made of it.
-    parts: Vec<Rc<PreparedStatement>>,
+    rewritten_statements: Vec<Rc<PreparedStatement>>,
     /// The part that yields the rows and the count; `None` if rules have removed it.
-    main_part: Option<usize>,
+    main_statement_index: Option<usize>,
     /// The columns of the result; `None` if the statement returns no rows by its form.
     pub columns: Option<Rc<RowShape>>,
     pub kind: CommandKind,
@@ -69,9 +69,9 @@ pub(super) struct AnalysedQuery {
     /// The query reads a system table.
     pub reads_catalog: bool,
     /// The command's name for messages.
-    tag: &'static str,
+    command_tag: &'static str,
     /// For CALL, the name of each output parameter, and the number of the parameter that is its argument or else 0.
-    call_outputs: Vec<(String, usize)>,
+    call_output_parameters: Vec<(String, usize)>,
 }
 
 impl AnalysedQuery {
@@ -95,7 +95,7 @@ impl AnalysedQuery {
             Vec::from_iter(outputs.into_iter().map(|(name, argument)| (name, parameter_number(&argument))));
 
         // Rules may rewrite the statement into several. `main` is the one that gives the result.
-        let analyzer::Analysis { statements, main, .. } = frame.report(analyzer.compile(query))?;
+        let analyzer::Analysis { statements, main, .. } = frame.send_analysis_notices(analyzer.compile(query))?;
         let columns = main.map(|index| &statements[index]).and_then(|statement| {
             let has_rows = match &statement.query().write {
                 Some(write) => write.returning.is_some(),
@@ -120,23 +120,32 @@ impl AnalysedQuery {
         let has_effects = statements.iter().any(|part| part.is_volatile() || part.calls_users() || part.locks_rows());
         let reads_catalog = statements.iter().any(|part| part.relations().into_iter().any(oids::is_system));
         let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
-        Ok(AnalysedQuery { parts, main_part: main, columns, kind, has_effects, reads_catalog, tag, call_outputs })
+        Ok(AnalysedQuery {
+            rewritten_statements: parts,
+            main_statement_index: main,
+            columns,
+            kind,
+            has_effects,
+            reads_catalog,
+            command_tag: tag,
+            call_output_parameters: call_outputs,
+        })
     }
 
     /// Returns the analysed statements.
     pub(super) fn statements(&self) -> impl Iterator<Item = &Statement> {
-        self.parts.iter().map(|part| &part.nested.statement)
+        self.rewritten_statements.iter().map(|part| &part.nested.statement)
     }
 
     /// Returns the statement, unless rules have made several of it.
     pub(super) fn single_statement(&self) -> Option<&Rc<PreparedStatement>> {
-        self.parts.first().filter(|_| self.parts.len() == 1)
+        self.rewritten_statements.first().filter(|_| self.rewritten_statements.len() == 1)
     }
 
     /// Takes the table locks. Returns `false` if the catalog has changed, so that the query must be analysed again.
-    pub(super) fn lock(&self, frame: &CallFrame<'_>) -> Result<bool> {
-        for part in &self.parts {
-            if !frame.try_lock(part)? {
+    pub(super) fn try_lock_tables(&self, frame: &CallFrame<'_>) -> Result<bool> {
+        for part in &self.rewritten_statements {
+            if !frame.try_lock_tables(part)? {
                 return Ok(false);
             }
         }
@@ -152,12 +161,12 @@ impl AnalysedQuery {
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
         let mut count = 0;
-        for (index, part) in self.parts.iter().enumerate() {
-            if self.main_part == Some(index) {
-                count = frame.run_into(part, parameters, limit, sink)?;
+        for (index, part) in self.rewritten_statements.iter().enumerate() {
+            if self.main_statement_index == Some(index) {
+                count = frame.run_into_sink(part, parameters, limit, sink)?;
             } else {
                 // The other statements come from rules, and their rows are dropped.
-                frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
+                frame.run_into_sink(part, parameters, None, &mut |_| Ok(()))?;
             }
         }
         Ok(count)
@@ -178,12 +187,12 @@ pub(super) struct BoundQuery {
     /// If the expression appends to the array in a variable: that variable, and the new element.
     pub append: Option<(VariableId, Scalar)>,
     /// The generation of the catalog view in which the query was last found to be valid.
-    checked_generation: Cell<u64>,
+    checked_view_generation: Cell<u64>,
     /// The catalog and the search path at the time of analysis.
     catalog_generation: u64,
     search_path: Vec<String>,
     /// The query may look up objects while it runs, so its catalog must be up to date.
-    looks_up_objects: bool,
+    may_look_up_catalog: bool,
 }
 
 impl BoundQuery {
@@ -198,7 +207,7 @@ impl BoundQuery {
 
         let append = simple_expr.as_ref().and_then(as_array_append);
 
-        let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
+        let looks_up_objects = query.reads_catalog || query.statements().any(may_look_up_catalog);
         let integer_expr = simple_expr.as_ref().and_then(IntegerExpr::from_expr);
         let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
         let simple_expr =
@@ -207,7 +216,7 @@ impl BoundQuery {
         if let Some(session) = runtime.host().statements() {
             // The first check ties a statement to the catalog that it was analysed with.
             let accepts_older = false;
-            for part in &query.parts {
+            for part in &query.rewritten_statements {
                 session.is_valid(&part.nested, accepts_older)?;
             }
         }
@@ -219,30 +228,30 @@ impl BoundQuery {
             integer_expr,
             literal: None,
             append,
-            checked_generation: Cell::new(frame.generation()),
-            catalog_generation: frame.view().catalog.generation(),
+            checked_view_generation: Cell::new(frame.catalog_view_generation()),
+            catalog_generation: frame.catalog_view().catalog.generation(),
             search_path: runtime.schemas(),
-            looks_up_objects,
+            may_look_up_catalog: looks_up_objects,
         })
     }
 
     /// Returns whether the analysis still holds for the frame's current catalog, user and search path.
     fn is_valid(&self, frame: &CallFrame<'_>) -> Result<bool> {
         let runtime = frame.runtime();
-        let has_same_catalog = self.catalog_generation == frame.view().catalog.generation();
+        let has_same_catalog = self.catalog_generation == frame.catalog_view().catalog.generation();
 
         let Some(session) = runtime.host().statements() else {
             return Ok(has_same_catalog && self.search_path == runtime.schemas());
         };
         // A query that looks up objects while it runs needs the newest catalog. Any other may keep an older one.
-        let accepts_older = has_same_catalog || !self.looks_up_objects;
-        for part in &self.query.parts {
+        let accepts_older = has_same_catalog || !self.may_look_up_catalog;
+        for part in &self.query.rewritten_statements {
             if !session.is_valid(&part.nested, accepts_older)? {
                 return Ok(false);
             }
         }
         // If rules have left nothing of the statement, only the catalog tells whether they still exist.
-        Ok(has_same_catalog || !self.query.parts.is_empty())
+        Ok(has_same_catalog || !self.query.rewritten_statements.is_empty())
     }
 }
 
@@ -285,7 +294,7 @@ struct ExpressionInputs<'a, 'b> {
 
 impl Environment for ExpressionInputs<'_, '_> {
     fn registers(&self) -> &[Value] {
-        &self.call.values
+        &self.call.variable_values
     }
     fn parameters(&self) -> &[Value] {
         &[]
@@ -294,7 +303,7 @@ impl Environment for ExpressionInputs<'_, '_> {
         self.runtime
     }
     fn subplan(&mut self, id: SubplanId) -> Result<Value> {
-        self.binding.argument(id.index(), self.call)
+        self.binding.parameter_value(id.index(), self.call)
     }
 }
 
@@ -314,7 +323,7 @@ pub(super) fn is_object_id_type(type_oid: u32) -> bool {
 
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
 /// planner inlines.
-fn looks_up_objects(statement: &Statement) -> bool {
+fn may_look_up_catalog(statement: &Statement) -> bool {
     // Be conservative: count each SQL function, and each mutable built-in that is named like a catalog function or
     // takes an oid.
     let is_lookup = |oid: &u32| match statement.catalog().function(*oid) {
@@ -333,7 +342,7 @@ fn looks_up_objects(statement: &Statement) -> bool {
 }
 
 /// Runs `work` for an SQL text. An error gets that text as its query if it has a position, and else as its context.
-pub(super) fn with_sql_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(super) fn with_sql_error_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let _entry = StackEntry::sql(mode, text);
     work().map_err(|error| {
         if error.position().is_some() {
@@ -347,8 +356,8 @@ pub(super) fn with_sql_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOn
     })
 }
 
-/// Returns the mode and the text of a command, for [`with_sql_context`].
-pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
+/// Returns the mode and the text of a command, for [`with_sql_error_context`].
+pub(super) fn mode_and_text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
     match command {
         Command::Static(sql) => (sql.mode, &sql.text),
         Command::Dynamic(text, _) => (SqlMode::Statement, text),
@@ -356,9 +365,9 @@ pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c
 }
 
 /// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
-pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedStatement) -> Result<T>) -> Result<T> {
-    with_sql_context(sql.mode, &sql.text, || {
-        let result = parse_one(&sql.statement()).and_then(|parsed| work(&parsed));
+pub(super) fn with_parsed_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedStatement) -> Result<T>) -> Result<T> {
+    with_sql_error_context(sql.mode, &sql.text, || {
+        let result = parse_single_statement(&sql.statement()).and_then(|parsed| work(&parsed));
         result.map_err(|error| {
             let position = error.position().map(|offset| sql.offset_in_text(offset));
             error.with_position(position)
@@ -392,8 +401,8 @@ impl RowConsumer {
     }
 
     /// Fails if the caller needs rows and `query` returns none.
-    pub(super) fn check(self, query: &AnalysedQuery, text: &str) -> Result<()> {
-        if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.tag, text) }
+    pub(super) fn check_query_returns_rows(self, query: &AnalysedQuery, text: &str) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.command_tag, text) }
     }
 }
 
@@ -444,7 +453,8 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn bound_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let is_current = |query: &&Rc<BoundQuery>| {
-            query.checked_generation.get() == self.frame.generation() && query.binding.matches_variable_types(self)
+            query.checked_view_generation.get() == self.frame.catalog_view_generation()
+                && query.binding.matches_variable_types(self)
         };
         let latest_form = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
         if latest_form.is_some() { Ok(latest_form) } else { self.revalidate_query(sql) }
@@ -455,14 +465,14 @@ impl FunctionCall<'_, '_> {
     fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let frame = self.frame;
         let slot = &self.function.queries[sql.id];
-        frame.refresh()?;
+        frame.refresh_catalog_view()?;
 
         // The list is copied, so that the slot is not borrowed during an analysis, which may run user functions.
         let mut forms = slot.borrow().clone();
         let mut valid_index = None;
         for (index, form) in forms.iter().enumerate() {
             if form.binding.matches_variable_types(self)
-                && (form.checked_generation.get() == frame.generation() || form.is_valid(frame)?)
+                && (form.checked_view_generation.get() == frame.catalog_view_generation() || form.is_valid(frame)?)
             {
                 valid_index = Some(index);
                 break;
@@ -471,14 +481,14 @@ impl FunctionCall<'_, '_> {
 
         let bound = match valid_index {
             Some(index) => forms.remove(index),
-            None => match with_statement(sql, |parsed| self.analyse_sql(sql, parsed))? {
+            None => match with_parsed_statement(sql, |parsed| self.analyse_sql(sql, parsed))? {
                 Some(bound) => Rc::new(bound),
                 None => return Ok(None),
             },
         };
 
         // Put the form first, where the fast path looks, and drop the least recently used.
-        bound.checked_generation.set(frame.generation());
+        bound.checked_view_generation.set(frame.catalog_view_generation());
         forms.truncate(MAX_VARIANTS_PER_STATEMENT - 1);
         forms.insert(0, Rc::clone(&bound));
         slot.replace(forms);
@@ -491,9 +501,9 @@ impl FunctionCall<'_, '_> {
             return Ok(None);
         }
 
-        let view = self.frame.view();
+        let view = self.frame.catalog_view();
         let session = self.frame.session_snapshot();
-        let binder = Binder::new(self, sql.scope);
+        let binder = VariableBinder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
         let is_dynamic = false;
         let query = AnalysedQuery::new(self.frame, parsed, analyzer, is_dynamic)?;
@@ -513,22 +523,22 @@ impl FunctionCall<'_, '_> {
 
     /// Evaluates a simple expression of `bound`.
     #[inline]
-    pub(super) fn eval_simple(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
+    pub(super) fn eval_simple_expression(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
         let runtime = self.frame.runtime();
-        bound.query.statements().for_each(register_types);
+        bound.query.statements().for_each(register_user_types);
         let value =
             expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
 
         // A function in the expression may have changed the catalog, the user or the search path.
         if bound.query.has_effects {
-            self.frame.refresh()?;
+            self.frame.refresh_catalog_view()?;
         }
         Ok(value)
     }
 
     /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
     #[inline]
-    pub(super) fn eval_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
+    pub(super) fn try_eval_as_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
         let integer_expr =
             bound.integer_expr.as_ref().filter(|_| !matches!(bound.simple_expr, Some((_, oid::BOOL, _))))?;
         eval::integer_value(integer_expr.evaluate(self, &bound.binding)?, type_oid)
@@ -538,7 +548,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn eval_condition(&self, sql: &Sql) -> Result<bool> {
         let value = match sql.variable {
-            Some(id) => self.value_of(id),
+            Some(id) => self.variable_value(id),
             None => {
                 let bound = self.bound_expression(sql)?;
                 // A condition over integers and booleans can be computed on machine integers.
@@ -556,7 +566,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
         match sql.variable {
-            Some(id) => Ok(self.value_of(id)),
+            Some(id) => Ok(self.variable_value(id)),
             None => self.value_of_query(sql, &*self.bound_expression(sql)?),
         }
     }
@@ -564,9 +574,11 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
         match &bound.simple_expr {
-            Some((_, oid, _)) if let Some(value) = self.eval_integer(bound, *oid) => Ok(TypedValue::new(value, *oid)),
+            Some((_, oid, _)) if let Some(value) = self.try_eval_as_integer(bound, *oid) => {
+                Ok(TypedValue::new(value, *oid))
+            }
             Some((simple, oid, type_mod)) => {
-                Ok(TypedValue { value: self.eval_simple(simple, bound)?, oid: *oid, type_mod: *type_mod })
+                Ok(TypedValue { value: self.eval_simple_expression(simple, bound)?, oid: *oid, type_mod: *type_mod })
             }
             None => self.value_from_executor(sql),
         }
@@ -596,20 +608,21 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
-    fn bind_and_lock(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
+    fn analyse_and_lock_tables(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
         loop {
             let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
-            purpose.check(&bound.query, &sql.text)?;
+            purpose.check_query_returns_rows(&bound.query, &sql.text)?;
             // If the catalog has changed during the wait for the locks, the statement is analysed again.
-            if with_sql_context(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
+            if with_sql_error_context(sql.mode, &sql.text, || bound.query.try_lock_tables(self.frame))? {
                 return Ok(Some(bound));
             }
         }
     }
 
     /// Pairs a bound query with the current values of its parameters.
-    fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
-        let arguments = bound.binding.arguments(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
+    fn query_row_source(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
+        let arguments =
+            bound.binding.parameter_values(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
         Ok(RowSource::Query(Rc::clone(&bound.query), arguments?))
     }
 
@@ -620,8 +633,8 @@ impl FunctionCall<'_, '_> {
         purpose: RowConsumer,
     ) -> Result<RowSource> {
         match command {
-            Command::Static(sql) => match self.bind_and_lock(sql, purpose)? {
-                Some(bound) => self.source_of(sql, &bound),
+            Command::Static(sql) => match self.analyse_and_lock_tables(sql, purpose)? {
+                Some(bound) => self.query_row_source(sql, &bound),
                 None => self.run_utility(sql, purpose),
             },
             Command::Dynamic(text, values) => dynamic::execute(self.frame, text, values, purpose),
@@ -634,11 +647,15 @@ impl FunctionCall<'_, '_> {
         command: &Command<'_, TypedValue>,
         limit: Option<u64>,
     ) -> Result<Outcome<Row>> {
-        self.first_row(self.prepare_row_source(command, RowConsumer::Execute)?, text_of(command), limit)
+        self.run_source_for_first_row(
+            self.prepare_row_source(command, RowConsumer::Execute)?,
+            mode_and_text_of(command),
+            limit,
+        )
     }
 
     /// Runs `source`, and returns its row count and its first row. That is all NULL if a query has returned no row.
-    fn first_row(
+    fn run_source_for_first_row(
         &self,
         source: RowSource,
         (mode, text): (SqlMode, &Rc<str>),
@@ -652,19 +669,20 @@ impl FunctionCall<'_, '_> {
             values.get_or_insert(row);
             Ok(())
         };
-        let count = with_sql_context(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
+        let count = with_sql_error_context(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
         let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.null_values()), shape });
         Ok(Outcome { kind, count, first })
     }
 
     /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
     pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
-        let bound =
-            self.bind_and_lock(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+        let bound = self
+            .analyse_and_lock_tables(sql, RowConsumer::Execute)?
+            .ok_or_else(|| Error::internal("CALL is no query"))?;
 
         // Each output parameter is assigned to the variable or field that was passed for it.
         let mut targets = Vec::new();
-        for (name, number) in &bound.query.call_outputs {
+        for (name, number) in &bound.query.call_output_parameters {
             let Some(parameter) = bound.binding.parameters.get(number.wrapping_sub(1)) else {
                 let message = format!(
                     "procedure parameter {name} is an output parameter but corresponding argument is not writable"
@@ -677,14 +695,14 @@ impl FunctionCall<'_, '_> {
             targets.push(Target { variable, path });
         }
 
-        match self.first_row(self.source_of(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
-            Some(row) => self.store_row(&Destination::List(targets), &row.shape, row.values),
+        match self.run_source_for_first_row(self.query_row_source(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
+            Some(row) => self.assign_row_values(&Destination::List(targets), &row.shape, row.values),
             None => Ok(()),
         }
     }
 
     /// Lists the parameters of a statement with their values, for `#print_strict_params`.
-    pub(super) fn list_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
+    pub(super) fn format_strict_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
         let parameters: Vec<(String, TypedValue)> = match command {
             Command::Static(sql) => {
                 let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
@@ -692,7 +710,7 @@ impl FunctionCall<'_, '_> {
                 ids.sort_unstable();
                 ids.dedup();
                 ids.into_iter()
-                    .map(|id| (self.function.program.variables[id].name.clone(), self.value_of(id)))
+                    .map(|id| (self.function.program.variables[id].name.clone(), self.variable_value(id)))
                     .collect()
             }
             Command::Dynamic(_, values) => (1_usize..).map(|n| format!("${n}")).zip(values.iter().cloned()).collect(),

@@ -14,7 +14,7 @@ use plpgsql::{Command, Sql, TypeClass};
 use super::{
     FunctionCall,
     compiled::CompiledFunction,
-    query::{RowConsumer, text_of, with_sql_context},
+    query::{RowConsumer, mode_and_text_of, with_sql_error_context},
     types::{RowShape, TypedValue, cast},
 };
 use crate::routine::{data_type, frame::CallFrame};
@@ -27,22 +27,22 @@ const MAX_BUFFERED_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(in crate::routine) struct ResultSet {
     buffered_values: VecDeque<Value>,
-    bytes: usize,
+    buffered_bytes: usize,
     /// The values behind `buffered_values`. `None` without a session, and for a function that returns no set.
-    overflow_store: Option<Box<dyn ValueStore>>,
+    spilled_values: Option<Box<dyn ValueStore>>,
 }
 
 impl ResultSet {
     /// Creates a set whose values can spill to disk, if there is a session.
     fn with_spill(frame: &CallFrame<'_>) -> Self {
-        ResultSet { overflow_store: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
+        ResultSet { spilled_values: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
     }
 
     #[inline]
     fn push(&mut self, value: Value) -> Result<()> {
-        match &mut self.overflow_store {
-            Some(rest) if self.bytes > MAX_BUFFERED_BYTES => return rest.push(&value),
-            Some(_) => self.bytes += size_of::<Value>() + value_bytes(&value),
+        match &mut self.spilled_values {
+            Some(rest) if self.buffered_bytes > MAX_BUFFERED_BYTES => return rest.push(&value),
+            Some(_) => self.buffered_bytes += size_of::<Value>() + value_bytes(&value),
             None => {}
         }
         self.buffered_values.push_back(value);
@@ -50,14 +50,14 @@ impl ResultSet {
     }
 
     fn pop(&mut self) -> Result<Option<Value>> {
-        match (self.buffered_values.pop_front(), &mut self.overflow_store) {
+        match (self.buffered_values.pop_front(), &mut self.spilled_values) {
             (None, Some(rest)) => rest.pop(),
             (value, _) => Ok(value),
         }
     }
 
     pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
-        match self.overflow_store {
+        match self.spilled_values {
             Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
             None => Ok(self.buffered_values.into()),
         }
@@ -82,7 +82,7 @@ impl ValueStream for ResultSet {
 pub(super) struct CallResult {
     pub values: ResultSet,
     /// Whether the function returns rows rather than scalars.
-    is_row: bool,
+    returns_rows: bool,
     /// The fields that those rows must have; `None` if any will do.
     expected_shape: Option<Rc<RowShape>>,
 }
@@ -106,18 +106,18 @@ impl CallResult {
         let values = if function.is_set { ResultSet::with_spill(frame) } else { ResultSet::default() };
         Ok(CallResult {
             values,
-            is_row: expected.is_some() || function.result_type == oid::RECORD,
+            returns_rows: expected.is_some() || function.result_type == oid::RECORD,
             expected_shape: expected,
         })
     }
 
     pub(super) fn for_trigger(table: Rc<RowShape>) -> Self {
-        CallResult { is_row: true, expected_shape: Some(table), ..CallResult::default() }
+        CallResult { returns_rows: true, expected_shape: Some(table), ..CallResult::default() }
     }
 }
 
 /// Fails with 42804 and `message` unless the types are those of the expected fields.
-fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Result<()> {
+fn check_result_column_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Result<()> {
     let detail = if returned.len() != expected.len() {
         let count = returned.len();
         let expected = expected.len();
@@ -137,8 +137,8 @@ fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Re
 
 impl FunctionCall<'_, '_> {
     /// Fails with 42804 if the function returns rows and `typed` is neither a row nor NULL.
-    pub(super) fn check_is_row(&self, typed: &TypedValue) -> Result<()> {
-        if !self.results.is_row || matches!(typed.value, Value::Null | Value::Record(_)) {
+    pub(super) fn check_result_is_row(&self, typed: &TypedValue) -> Result<()> {
+        if !self.call_result.returns_rows || matches!(typed.value, Value::Null | Value::Record(_)) {
             return Ok(());
         }
         let message = "cannot return non-composite value from function returning composite type";
@@ -149,19 +149,19 @@ impl FunctionCall<'_, '_> {
     pub(super) fn eval_return_next(&self, expression: &Sql) -> Result<TypedValue> {
         let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
         if let Some(id) = expression.variable.filter(is_record) {
-            self.shape_of(id)?;
+            self.variable_row_shape(id)?;
         }
         self.value_of_expression(expression)
     }
 
     /// Returns the current values of the output parameters, as one value.
-    fn output_parameters(&self) -> TypedValue {
+    fn output_parameters_value(&self) -> TypedValue {
         match (&self.function.output_row, &self.function.outputs[..]) {
             (Some(shape), outputs) => TypedValue::new(
-                shape.make_row(outputs.iter().map(|id| self.values[*id].clone()).collect()),
+                shape.make_row(outputs.iter().map(|id| self.variable_values[*id].clone()).collect()),
                 oid::RECORD,
             ),
-            (None, [only]) => self.value_of(*only),
+            (None, [only]) => self.variable_value(*only),
             (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
         }
     }
@@ -170,15 +170,15 @@ impl FunctionCall<'_, '_> {
     fn cast_to_result_type(&self, typed: TypedValue) -> Result<Value> {
         let frame = self.frame;
         let result_type = self.function.result_type;
-        self.check_is_row(&typed)?;
+        self.check_result_is_row(&typed)?;
 
-        match (typed, &self.results.expected_shape) {
+        match (typed, &self.call_result.expected_shape) {
             (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
                 let message = match result_type {
                     oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
                     _ => "returned record type does not match expected record type",
                 };
-                check_types(&row.types, &expected.fields, message)?;
+                check_result_column_types(&row.types, &expected.fields, message)?;
 
                 let row = if row_type == expected.oid && row_type != oid::RECORD {
                     Value::Record(row)
@@ -202,8 +202,12 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
         match typed {
-            Some(typed) if !self.results.is_row && typed.oid == self.function.result_type && typed.oid != oid::VOID => {
-                self.results.values.push(typed.value)
+            Some(typed)
+                if !self.call_result.returns_rows
+                    && typed.oid == self.function.result_type
+                    && typed.oid != oid::VOID =>
+            {
+                self.call_result.values.push(typed.value)
             }
             typed => self.cast_and_add_result(typed),
         }
@@ -211,25 +215,25 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn cast_and_add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
-        let typed = typed.unwrap_or_else(|| self.output_parameters());
-        let value = match (self.cast_to_result_type(typed)?, &self.results.expected_shape) {
+        let typed = typed.unwrap_or_else(|| self.output_parameters_value());
+        let value = match (self.cast_to_result_type(typed)?, &self.call_result.expected_shape) {
             // In a set of rows, NULL stands for a row of NULLs.
             (Value::Null, Some(expected)) if self.function.is_set => expected.make_row(expected.null_values()),
             (value, _) => value,
         };
-        self.results.values.push(value)
+        self.call_result.values.push(value)
     }
 
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
-    pub(super) fn add_query_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
+    pub(super) fn run_return_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
         let source = self.prepare_row_source(command, RowConsumer::ReturnQuery)?;
-        let (mode, text) = text_of(command);
+        let (mode, text) = mode_and_text_of(command);
         let frame = self.frame;
         let result_type = self.function.result_type;
-        let is_row = self.results.is_row;
+        let is_row = self.call_result.returns_rows;
 
         let returned_shape = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
-        let expected_shape = match &self.results.expected_shape {
+        let expected_shape = match &self.call_result.expected_shape {
             Some(expected_shape) => Rc::clone(expected_shape),
             None if is_row => Rc::clone(&returned_shape),
             None => {
@@ -237,15 +241,19 @@ impl FunctionCall<'_, '_> {
             }
         };
 
-        with_sql_context(mode, text, || {
+        with_sql_error_context(mode, text, || {
             let types = Vec::from_iter(returned_shape.fields.iter().map(|field| field.oid));
-            check_types(&types, &expected_shape.fields, "structure of query does not match function result type")?;
+            check_result_column_types(
+                &types,
+                &expected_shape.fields,
+                "structure of query does not match function result type",
+            )?;
 
             let mut field_pairs = returned_shape.fields.iter().zip(&expected_shape.fields);
             let needs_no_cast = expected_shape.oid == result_type
                 && field_pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod);
             if needs_no_cast {
-                let values = &mut self.results.values;
+                let values = &mut self.call_result.values;
                 return source.run(frame, None, &mut |mut row: Vec<Value>| {
                     values.push(if is_row { expected_shape.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
                 });

@@ -15,10 +15,10 @@ use plpgsql::{Command, CommandKind, Destination, Direction};
 
 use super::{
     FunctionCall, dynamic,
-    query::{RowConsumer, RowSource, text_of, with_sql_context},
+    query::{RowConsumer, RowSource, mode_and_text_of, with_sql_error_context},
     types::{RowShape, TypedValue},
 };
-use crate::routine::{frame::CallFrame, utility::parse_one};
+use crate::routine::{frame::CallFrame, utility::parse_single_statement};
 
 /// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
 const FIRST_BATCH_ROWS: u64 = 10;
@@ -26,54 +26,54 @@ const FIRST_BATCH_ROWS: u64 = 10;
 const LATER_BATCH_ROWS: u64 = 50;
 /// The sizes of the first and of the later batches of a query that has no visible effects. Each ends where one of
 /// PostgreSQL's does.
-const LARGE_BATCH_ROWS: [u64; 2] = [FIRST_BATCH_ROWS + LATER_BATCH_ROWS, 10 * LATER_BATCH_ROWS];
+const EFFECT_FREE_BATCH_ROWS: [u64; 2] = [FIRST_BATCH_ROWS + LATER_BATCH_ROWS, 10 * LATER_BATCH_ROWS];
 
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
-    shape: Rc<RowShape>,
+    row_shape: Rc<RowShape>,
     batch: RowBatch,
     /// The number of rows of `batch` that the loop has taken.
     batch_position: usize,
     /// The number of rows before `batch`.
     rows_before_batch: u64,
     /// The pinned cursor that has the rows behind `batch`.
-    cursor: Option<String>,
+    cursor_name: Option<String>,
     /// Whether the cursor may have such rows.
-    has_more: bool,
+    has_more_rows: bool,
     /// The sizes of the next batch and of all later ones.
     batch_sizes: [u64; 2],
     /// Whether PostgreSQL would read the rows one by one.
     reads_row_by_row: bool,
     /// The error to raise at the end of `batch`.
-    error: Option<Error>,
+    deferred_error: Option<Error>,
     has_started: bool,
     /// Whether the loop's statement writes, which rules out COMMIT and ROLLBACK in its body.
-    writes: bool,
+    is_data_modifying: bool,
 }
 
 impl LoopRows {
     fn new(shape: Rc<RowShape>, rows: Rows, cursor: Option<String>) -> Self {
         LoopRows {
-            shape,
+            row_shape: shape,
             batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
             batch_position: 0,
             rows_before_batch: 0,
-            cursor,
-            has_more: true,
+            cursor_name: cursor,
+            has_more_rows: true,
             batch_sizes: [1, 1],
             reads_row_by_row: true,
-            error: None,
+            deferred_error: None,
             has_started: false,
-            writes: false,
+            is_data_modifying: false,
         }
     }
 
     /// Reads the next batch. If that goes further than PostgreSQL would, the error of a row waits until the loop gets
     /// to the batch in which PostgreSQL reads that row.
     #[inline(never)]
-    fn refill(&mut self, frame: &CallFrame<'_>) -> Result<()> {
-        if let Some(cursor) = &self.cursor
-            && self.has_more
+    fn fetch_next_batch(&mut self, frame: &CallFrame<'_>) -> Result<()> {
+        if let Some(cursor) = &self.cursor_name
+            && self.has_more_rows
         {
             let defers_errors = self.reads_row_by_row || self.batch_sizes[0] > LATER_BATCH_ROWS;
             self.rows_before_batch += self.batch.count;
@@ -87,18 +87,18 @@ impl LoopRows {
                         self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
                             .saturating_sub(self.rows_before_batch);
                     }
-                    self.error = Some(error);
-                    self.has_more = false;
+                    self.deferred_error = Some(error);
+                    self.has_more_rows = false;
                 }
-                result => self.has_more = result?,
+                result => self.has_more_rows = result?,
             }
 
             self.batch_sizes[0] = self.batch_sizes[1];
-            frame.refresh()?;
+            frame.refresh_catalog_view()?;
         }
 
         // A deferred error is due once no row before it is left.
-        self.error.take_if(|_| self.batch_position as u64 == self.batch.count).map_or(Ok(()), Err)
+        self.deferred_error.take_if(|_| self.batch_position as u64 == self.batch.count).map_or(Ok(()), Err)
     }
 }
 
@@ -120,24 +120,24 @@ fn query_returning_rows(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> 
         format!("SELECT {} FROM pg_catalog.unnest($1) AS given ({definitions})", Vec::from_iter(outputs).join(", "));
 
     let array = Array::one(rows.into_iter().map(|row| Some(shape.make_row(row))).collect());
-    dynamic::analyse_and_lock(
+    dynamic::analyse_and_lock_tables(
         frame,
-        &parse_one(&text)?,
+        &parse_single_statement(&text)?,
         &[TypedValue::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)],
     )
 }
 
-fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
+fn result_columns_of(source: &RowSource) -> Result<Rc<RowShape>> {
     source.columns().ok_or_else(|| Error::internal("a cursor over a statement without rows"))
 }
 
 impl FunctionCall<'_, '_> {
     /// Starts a FOR loop over a statement's rows: through a cursor if possible, or else by collecting them all now.
-    pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
+    pub(super) fn start_query_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
         let frame = self.frame;
         let source = self.prepare_row_source(command, RowConsumer::Cursor)?;
-        let (mode, text) = text_of(command);
-        let shape = columns(&source)?;
+        let (mode, text) = mode_and_text_of(command);
+        let shape = result_columns_of(&source)?;
 
         let runtime = frame.runtime();
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
@@ -147,14 +147,15 @@ impl FunctionCall<'_, '_> {
             && let Some(prepared) =
                 query.single_statement().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
         {
-            let name =
-                with_sql_context(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
-            frame.refresh()?;
+            let name = with_sql_error_context(mode, text, || {
+                session.open_loop(&prepared.nested, parameters, runtime.call_scope())
+            })?;
+            frame.refresh_catalog_view()?;
 
             // Where COMMIT is possible, PostgreSQL reads one row at a time.
             let reads_row_by_row = !runtime.call_scope().is_atomic;
             let batch_sizes = if !query.has_effects {
-                LARGE_BATCH_ROWS
+                EFFECT_FREE_BATCH_ROWS
             } else if reads_row_by_row {
                 [1, 1]
             } else {
@@ -162,11 +163,11 @@ impl FunctionCall<'_, '_> {
             };
             LoopRows { batch_sizes, reads_row_by_row, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
-            LoopRows::new(shape, with_sql_context(mode, text, || source.collect(frame))?, None)
+            LoopRows::new(shape, with_sql_error_context(mode, text, || source.collect(frame))?, None)
         };
 
         self.data_modifying_loop_count += usize::from(writes);
-        Ok(LoopRows { writes, ..rows })
+        Ok(LoopRows { is_data_modifying: writes, ..rows })
     }
 
     /// Starts a loop over an open cursor. It reads one row at a time, so that the cursor is on the loop's row.
@@ -182,28 +183,28 @@ impl FunctionCall<'_, '_> {
     /// Assigns the loop's next row to `destination`. Returns `false` at the end.
     pub(super) fn advance_loop(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
         if rows.batch_position as u64 == rows.batch.count {
-            rows.refill(self.frame)?;
+            rows.fetch_next_batch(self.frame)?;
         }
 
         let is_first = !std::mem::replace(&mut rows.has_started, true);
         if rows.batch_position as u64 == rows.batch.count {
             // As in PostgreSQL, a query without rows sets the loop's variables to NULL.
             if is_first {
-                self.store_row(destination, &rows.shape, rows.shape.null_values())?;
+                self.assign_row_values(destination, &rows.row_shape, rows.row_shape.null_values())?;
             }
             return Ok(false);
         }
 
-        let width = rows.shape.fields.len();
+        let width = rows.row_shape.fields.len();
         let row = &mut rows.batch.values[rows.batch_position * width..][..width];
         rows.batch_position += 1;
         let values = row.iter_mut().map(|value| std::mem::replace(value, Value::Null));
-        self.store_row(destination, &rows.shape, values).map(|()| true)
+        self.assign_row_values(destination, &rows.row_shape, values).map(|()| true)
     }
 
     pub(super) fn end_loop(&mut self, rows: LoopRows) {
-        self.data_modifying_loop_count -= usize::from(rows.writes);
-        if let (Some(name), Ok(session)) = (rows.cursor, self.frame.session()) {
+        self.data_modifying_loop_count -= usize::from(rows.is_data_modifying);
+        if let (Some(name), Ok(session)) = (rows.cursor_name, self.frame.session()) {
             let is_pinned = false;
             session.pin_cursor(&name, is_pinned);
             // An error may have closed the cursor already.
@@ -220,11 +221,11 @@ impl FunctionCall<'_, '_> {
     ) -> Result<String> {
         let frame = self.frame;
         let mut source = self.prepare_row_source(command, RowConsumer::Cursor)?;
-        let (mode, text) = text_of(command);
-        with_sql_context(mode, text, || {
+        let (mode, text) = mode_and_text_of(command);
+        with_sql_error_context(mode, text, || {
             // A cursor needs a single query. Anything else runs now, and the cursor reads its stored rows.
             if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
-                let shape = columns(&source)?;
+                let shape = result_columns_of(&source)?;
                 source = query_returning_rows(frame, &shape, source.collect(frame)?)?;
             }
 
@@ -233,7 +234,7 @@ impl FunctionCall<'_, '_> {
                     let session = frame.session()?;
                     let name = name.unwrap_or_else(|| session.new_cursor_name());
                     session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
-                    frame.refresh().map(|()| name)
+                    frame.refresh_catalog_view().map(|()| name)
                 }
                 _ => Err(Error::internal("a cursor without a query")),
             }
@@ -256,7 +257,7 @@ impl FunctionCall<'_, '_> {
 
         let session = self.frame.session()?;
         let RowBatch { values, count } = session.fetch_cursor(name, motion, destination.is_some())?;
-        self.frame.refresh()?;
+        self.frame.refresh_catalog_view()?;
 
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
@@ -266,7 +267,7 @@ impl FunctionCall<'_, '_> {
                 _ => RowShape::of_result((*statement).as_ref()),
             };
             let values = if count == 0 { shape.null_values() } else { values };
-            self.store_row(destination, &shape, values)?;
+            self.assign_row_values(destination, &shape, values)?;
             self.last_fetched_statement = Some((statement, shape));
         }
         Ok(count)

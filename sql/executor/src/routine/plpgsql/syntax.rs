@@ -54,7 +54,7 @@ pub(in crate::routine) fn error_to_report(error: &Error) -> Report {
 }
 
 /// Returns the SQLSTATEs of the errors with this condition name. Warnings have no conditions.
-pub(in crate::routine) fn condition_states(name: &str) -> Vec<String> {
+pub(in crate::routine) fn sqlstates_for_condition(name: &str) -> Vec<String> {
     let states = SqlState::for_condition(name).filter(|state| state.category() == ErrorCategory::Error);
     states.map(|state| state.as_str().to_owned()).collect()
 }
@@ -94,7 +94,7 @@ pub(in crate::routine) fn tokenize(source: &str) -> Result<Vec<Token>> {
 }
 
 /// Returns the code of DO. Fails with 0A000 or 42704 for a language other than PL/pgSQL.
-pub(in crate::routine) fn inline_code(statement: &DoStmt) -> Result<&str> {
+pub(in crate::routine) fn do_block_code(statement: &DoStmt) -> Result<&str> {
     let mut code = None;
     let mut language = None;
     for option in statement.args.iter().flatten() {

@@ -44,7 +44,7 @@ pub(super) struct RowShape {
     /// The oid of each field's collation, or 0. Empty if all fields follow their types.
     collations: Vec<u32>,
     /// The names that a row without a named type carries.
-    names: Option<Arc<[String]>>,
+    anonymous_field_names: Option<Arc<[String]>>,
 }
 
 impl RowShape {
@@ -54,7 +54,7 @@ impl RowShape {
 
     fn with_collations(oid: u32, fields: Vec<ResultColumn>, collations: Vec<u32>) -> Rc<Self> {
         let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
-        Rc::new(RowShape { oid, fields, collations, names })
+        Rc::new(RowShape { oid, fields, collations, anonymous_field_names: names })
     }
 
     pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
@@ -99,21 +99,21 @@ impl RowShape {
 
     /// Returns the shape of a composite type, or of a domain over one.
     pub(super) fn of_type(frame: &CallFrame<'_>, type_oid: u32) -> Result<Rc<Self>> {
-        let view = frame.view();
-        if let Some(cached) = view.types.shapes.borrow().get(&type_oid) {
+        let view = frame.catalog_view();
+        if let Some(cached) = view.types.row_shapes_by_type.borrow().get(&type_oid) {
             return Ok(Rc::clone(cached));
         }
 
         let unknown_type =
             || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
         let shape = RowShape::of_relation(&*view.catalog.fields(type_oid).ok_or_else(unknown_type)?);
-        view.types.shapes.borrow_mut().insert(type_oid, Rc::clone(&shape));
+        view.types.row_shapes_by_type.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)
     }
 
     pub(super) fn make_row(&self, values: Vec<Value>) -> Value {
         let types = self.fields.iter().map(|field| field.oid).collect();
-        Value::Record(Box::new(Record { types, values, names: self.names.clone() }))
+        Value::Record(Box::new(Record { types, values, names: self.anonymous_field_names.clone() }))
     }
 
     pub(super) fn null_values(&self) -> Vec<Value> {
@@ -145,9 +145,9 @@ type CastKey = (u32, u32, i32);
 /// The row types and casts that have been looked up in one version of the catalog.
 #[derive(Default)]
 pub(in crate::routine) struct TypeCache {
-    shapes: RefCell<BTreeMap<u32, Rc<RowShape>>>,
+    row_shapes_by_type: RefCell<BTreeMap<u32, Rc<RowShape>>>,
     /// The expression that casts `$1`.
-    casts: RefCell<BTreeMap<CastKey, Scalar>>,
+    cast_expressions: RefCell<BTreeMap<CastKey, Scalar>>,
 }
 
 /// Casts a value as an assignment does: by SQL's assignment cast, or else through its text. Rows are cast field by
@@ -176,7 +176,7 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
     let runtime = frame.runtime();
     runtime.activate();
 
-    let (base, type_mod) = data_type::base_typmod(to, type_mod);
+    let (base, type_mod) = data_type::base_type_and_typmod(to, type_mod);
     // As in PostgreSQL, only `interval` needs its modifier for input. The cast below applies that of other types.
     let value = runtime.input(base, text, if base == oid::INTERVAL { type_mod } else { -1 });
     let value = value.map_err(|error| error.at(0))?;
@@ -213,14 +213,14 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
 
 /// Returns the expression that casts `$1` as `key` says, from the cache if it is there.
 fn cast_expression(frame: &CallFrame<'_>, key: CastKey) -> Result<Scalar> {
-    let view = frame.view();
+    let view = frame.catalog_view();
     let (from, to, type_mod) = key;
-    if let Some(cast) = view.types.casts.borrow().get(&key) {
+    if let Some(cast) = view.types.cast_expressions.borrow().get(&key) {
         return Ok(cast.clone());
     }
 
     let session = frame.session_snapshot();
     let cast = Scalar::new(frame.analyzer(&view, &session).procedural_cast(from, to, type_mod)?);
-    view.types.casts.borrow_mut().insert(key, cast.clone());
+    view.types.cast_expressions.borrow_mut().insert(key, cast.clone());
     Ok(cast)
 }

@@ -14,7 +14,7 @@ use plpgsql::{
 
 use super::{
     FunctionCall,
-    query::{BoundQuery, is_object_id_type, with_sql_context},
+    query::{BoundQuery, is_object_id_type, with_sql_error_context},
     syntax::report_to_error,
     types::{RowShape, TypedValue, cast, read_literal},
 };
@@ -37,7 +37,7 @@ fn type_mismatch_error(message: impl Into<String>) -> Error {
 }
 
 /// Converts a value to an array element, where NULL is `None`.
-fn as_element(value: Value) -> Option<Value> {
+fn to_array_element(value: Value) -> Option<Value> {
     Some(value).filter(|value| !value.is_null())
 }
 
@@ -47,40 +47,40 @@ fn append_element(array: &mut Array<Value>, element: Value) -> Option<Value> {
         [ArrayDim { len, lower }] if lower.checked_add(*len).is_some_and(|end| end < i32::MAX) => *len += 1,
         _ => return Some(element),
     }
-    array.values.push(as_element(element));
+    array.values.push(to_array_element(element));
     None
 }
 
 impl FunctionCall<'_, '_> {
     /// Returns the type and the type modifier of a variable's current value.
-    pub(super) fn type_of(&self, id: VariableId) -> (u32, i32) {
+    pub(super) fn variable_type(&self, id: VariableId) -> (u32, i32) {
         let declared = self.function.program.variables[id].data_type;
-        match (declared.class, &self.shapes[id]) {
+        match (declared.class, &self.variable_row_shapes[id]) {
             (TypeClass::Record | TypeClass::Any, Some(shape)) => (shape.oid, -1),
             (TypeClass::Composite, _) => (declared.oid, -1),
             _ => (declared.oid, declared.modifier),
         }
     }
 
-    pub(super) fn value_of(&self, id: VariableId) -> TypedValue {
-        let (oid, type_mod) = self.type_of(id);
-        TypedValue { value: self.values[id].clone(), oid, type_mod }
+    pub(super) fn variable_value(&self, id: VariableId) -> TypedValue {
+        let (oid, type_mod) = self.variable_type(id);
+        TypedValue { value: self.variable_values[id].clone(), oid, type_mod }
     }
 
     /// Returns the shape of a variable that has fields. Fails with 55000 for a record that has no value yet.
-    pub(super) fn shape_of(&self, id: VariableId) -> Result<&Rc<RowShape>> {
-        self.shapes[id].as_ref().ok_or_else(|| {
+    pub(super) fn variable_row_shape(&self, id: VariableId) -> Result<&Rc<RowShape>> {
+        self.variable_row_shapes[id].as_ref().ok_or_else(|| {
             let message = format!("record \"{}\" is not assigned yet", self.function.program.variables[id].name);
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_detail("The tuple structure of a not-yet-assigned record is indeterminate.")
         })
     }
 
-    /// Returns the shape of a variable and the position of a field in it. Fails like [`FunctionCall::shape_of`], and
-    /// with 42703 for an unknown field.
-    pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<RowShape>, usize)> {
+    /// Returns the shape of a variable and the position of a field in it. Fails like
+    /// [`FunctionCall::variable_row_shape`], and with 42703 for an unknown field.
+    pub(super) fn find_record_field(&self, id: VariableId, name: &str) -> Result<(&Rc<RowShape>, usize)> {
         let variable = &self.function.program.variables[id].name;
-        let shape = self.shape_of(id)?;
+        let shape = self.variable_row_shape(id)?;
         match shape.fields.iter().position(|field| field.name == name) {
             Some(position) => Ok((shape, position)),
             None => {
@@ -91,19 +91,19 @@ impl FunctionCall<'_, '_> {
 
     /// Assigns a whole variable.
     #[inline]
-    pub(super) fn store(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
+    pub(super) fn assign_variable(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
         let variable = &self.function.program.variables[id];
         let declared = variable.data_type;
         if declared.class != TypeClass::Scalar || variable.is_not_null {
-            return self.store_checked(id, typed);
+            return self.assign_row_or_not_null(id, typed);
         }
-        overwrite(&mut self.values[id], cast(self.frame, typed, declared.oid, declared.modifier)?);
+        overwrite(&mut self.variable_values[id], cast(self.frame, typed, declared.oid, declared.modifier)?);
         Ok(())
     }
 
     /// Assigns a whole variable that has a shape, or is declared NOT NULL.
     #[inline(never)]
-    fn store_checked(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
+    fn assign_row_or_not_null(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
         let frame = self.frame;
         let function = self.function;
         let variable = &function.program.variables[id];
@@ -119,7 +119,7 @@ impl FunctionCall<'_, '_> {
             }
             (TypeClass::Any, value) => {
                 // Such a variable takes any value. Its shape only records the value's type.
-                let current_shape = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
+                let current_shape = self.variable_row_shapes[id].clone().filter(|shape| shape.oid == typed.oid);
                 (value, current_shape.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
             }
             (TypeClass::Record, Value::Null) => (Value::Null, None),
@@ -129,7 +129,8 @@ impl FunctionCall<'_, '_> {
             }
             // A record that holds a named row type can take another value by a cast to that type.
             (TypeClass::Record, value)
-                if let Some(shape) = self.shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
+                if let Some(shape) =
+                    self.variable_row_shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
             {
                 (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
@@ -141,34 +142,39 @@ impl FunctionCall<'_, '_> {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
 
-        self.values[id] = value;
-        self.shapes[id] = shape;
+        self.variable_values[id] = value;
+        self.variable_row_shapes[id] = shape;
         Ok(())
     }
 
     /// Assigns a variable or a part of it. A field or an element is changed in place, unless a domain must check the
     /// whole value first. After an error the variable is unchanged.
     #[inline]
-    pub(super) fn store_target(&mut self, target: &Target, new: TypedValue) -> Result<()> {
-        if target.path.is_empty() { self.store(target.variable, new) } else { self.store_part(target, new) }
+    pub(super) fn assign_target(&mut self, target: &Target, new: TypedValue) -> Result<()> {
+        if target.path.is_empty() {
+            self.assign_variable(target.variable, new)
+        } else {
+            self.assign_field_or_subscript(target, new)
+        }
     }
 
     /// Assigns a field, an element or a slice of a variable. A single field or element is changed in place.
     #[inline(never)]
-    fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
+    fn assign_field_or_subscript(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let id = target.variable;
-        let (variable_type, type_mod) = self.type_of(target.variable);
+        let (variable_type, type_mod) = self.variable_type(target.variable);
         let (is_domain, element_type) = self.function.domain_and_element_type(variable_type);
 
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
-                let (shape, position) = self.field(id, name).map(|(shape, position)| (Rc::clone(shape), position))?;
+                let (shape, position) =
+                    self.find_record_field(id, name).map(|(shape, position)| (Rc::clone(shape), position))?;
                 let value = cast(self.frame, new, shape.fields[position].oid, shape.fields[position].type_mod)?;
                 // Assigning a field of a NULL row first makes it a row of NULLs.
-                if self.values[id].is_null() {
-                    self.values[id] = shape.make_row(shape.null_values());
+                if self.variable_values[id].is_null() {
+                    self.variable_values[id] = shape.make_row(shape.null_values());
                 }
-                if let Value::Record(row) = &mut self.values[id]
+                if let Value::Record(row) = &mut self.variable_values[id]
                     && let Some(field) = row.values.get_mut(position)
                 {
                     *field = value;
@@ -182,17 +188,18 @@ impl FunctionCall<'_, '_> {
             {
                 let index = self.eval_subscript(index)?;
                 let value = cast(self.frame, new, element_type, type_mod)?;
-                self.store_element(id, index, value)
+                self.assign_array_element(id, index, value)
             }
             path => {
                 // An unassigned record or an unknown field is reported with the variable's name.
                 if let Some(Step::Field(name)) = path.first()
-                    && (self.shapes[id].is_some() || variable_type == oid::RECORD)
+                    && (self.variable_row_shapes[id].is_some() || variable_type == oid::RECORD)
                 {
-                    self.field(id, name)?;
+                    self.find_record_field(id, name)?;
                 }
-                let value = self.replace_part(self.value_of(id), self.shapes[id].clone(), path, new)?;
-                self.values[id] = value;
+                let value =
+                    self.replace_at_path(self.variable_value(id), self.variable_row_shapes[id].clone(), path, new)?;
+                self.variable_values[id] = value;
                 Ok(())
             }
         }
@@ -200,13 +207,13 @@ impl FunctionCall<'_, '_> {
 
     /// Assigns the element `index` of the array in a variable. That happens in place for an existing element of a
     /// one-dimensional array, and for the one just after its end.
-    fn store_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
-        if let Value::Array(array) = &mut self.values[id]
+    fn assign_array_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
+        if let Value::Array(array) = &mut self.variable_values[id]
             && let [ArrayDim { len, lower }] = array.dims[..]
             && let Ok(offset) = usize::try_from(i64::from(index) - i64::from(lower))
         {
             if let Some(element) = array.values.get_mut(offset) {
-                *element = as_element(value);
+                *element = to_array_element(value);
                 return Ok(());
             }
             if offset == len as usize {
@@ -216,41 +223,43 @@ impl FunctionCall<'_, '_> {
         }
 
         // Any other subscript changes the array's bounds or is an error, so it works on a copy.
-        let array = if let Value::Array(array) = &self.values[id] { Array::clone(array) } else { Array::empty() };
-        self.values[id] = Value::Array(Box::new(array.set_element(&[index], as_element(value))?));
+        let array =
+            if let Value::Array(array) = &self.variable_values[id] { Array::clone(array) } else { Array::empty() };
+        self.variable_values[id] = Value::Array(Box::new(array.set_element(&[index], to_array_element(value))?));
         Ok(())
     }
 
     /// Runs an assignment. `a := array_append(a, x)` and `a := a || x` extend the array in place.
-    pub(super) fn store_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
+    pub(super) fn run_assignment(&mut self, target: &Target, expression: &Sql) -> Result<()> {
         let id = target.variable;
         let declared = self.function.program.variables[target.variable].data_type;
         // A wrong field is reported before the expression runs.
         if let Some(Step::Field(name)) = target.path.first()
             && declared.is_row()
         {
-            self.field(id, name).map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
+            self.find_record_field(id, name)
+                .map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
         }
 
         if declared.class == TypeClass::Composite && expression.mode != SqlMode::Assignment {
             // Only an assignment statement casts other values to a row, and a declaration does not.
             return match self.value_of_expression(expression)? {
-                row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
+                row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.assign_variable(id, row),
                 _ => Err(type_mismatch_error(NOT_A_ROW_MESSAGE)),
             };
         }
 
         if let Some(source) = expression.variable {
-            return self.store_target(target, self.value_of(source));
+            return self.assign_target(target, self.variable_value(source));
         }
 
         let bound = self.bound_expression(expression)?;
         // The shortcut for integer arithmetic.
         if target.path.is_empty()
             && declared.class == TypeClass::Scalar
-            && let Some(value) = self.eval_integer(&bound, declared.oid)
+            && let Some(value) = self.try_eval_as_integer(&bound, declared.oid)
         {
-            overwrite(&mut self.values[id], value);
+            overwrite(&mut self.variable_values[id], value);
             return Ok(());
         }
 
@@ -259,19 +268,19 @@ impl FunctionCall<'_, '_> {
             && *array_variable == id
             && target.path.is_empty()
             && declared.modifier < 0
-            && let Value::Array(array) = &self.values[id]
+            && let Value::Array(array) = &self.variable_values[id]
             && let [ArrayDim { len, lower }] = array.dims[..]
             && let Some(index) = lower.checked_add(len)
         {
-            let element = self.eval_simple(element, &bound)?;
-            return self.store_element(id, index, element);
+            let element = self.eval_simple_expression(element, &bound)?;
+            return self.assign_array_element(id, index, element);
         }
 
         let value = match bound.literal {
             Some(_) => self.value_of_literal(target, expression, &bound)?,
             None => self.value_of_query(expression, &bound)?,
         };
-        self.store_target(target, value)
+        self.assign_target(target, value)
     }
 
     /// Returns the value of an assignment's string constant. As in PostgreSQL it is read only once, so `'now'` stays
@@ -282,7 +291,7 @@ impl FunctionCall<'_, '_> {
         let target_type = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
             [Step::Field(name)] if declared.is_row() => {
-                let (shape, position) = self.field(target.variable, name)?;
+                let (shape, position) = self.find_record_field(target.variable, name)?;
                 Some((shape.fields[position].oid, shape.fields[position].type_mod))
             }
             _ => None,
@@ -299,8 +308,9 @@ impl FunctionCall<'_, '_> {
             let position = error.position().map(|_| sql.offset_in_text(0));
             error.with_position(position)
         };
-        let value =
-            with_sql_context(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
+        let value = with_sql_error_context(sql.mode, &sql.text, || {
+            read_literal(self.frame, text, target_type).map_err(locate)
+        })?;
         // The name of an object is read each time, because the object may be dropped and created again.
         Ok(if is_object_id_type(target_type.0) { value } else { cached_value.get_or_init(|| value).clone() })
     }
@@ -313,7 +323,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
-    fn replace_part(
+    fn replace_at_path(
         &self,
         old: TypedValue,
         shape: Option<Rc<RowShape>>,
@@ -322,7 +332,7 @@ impl FunctionCall<'_, '_> {
     ) -> Result<Value> {
         let TypedValue { value, oid: old_type, type_mod } = old;
         let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, old_type, type_mod) };
-        let (base, base_mod) = data_type::base_typmod(old_type, type_mod);
+        let (base, base_mod) = data_type::base_type_and_typmod(old_type, type_mod);
 
         let value = match step {
             Step::Field(name) => {
@@ -347,11 +357,11 @@ impl FunctionCall<'_, '_> {
                 let value = std::mem::replace(&mut values[position], Value::Null);
                 let field =
                     TypedValue { value, oid: shape.fields[position].oid, type_mod: shape.fields[position].type_mod };
-                values[position] = self.replace_part(field, None, rest, new)?;
+                values[position] = self.replace_at_path(field, None, rest, new)?;
                 shape.make_row(values)
             }
             Step::Subscripts(subscripts) if rest.is_empty() && (base == oid::JSONB || is_hstore(base)) => {
-                self.replace_at_keys(value, base, subscripts, new)?
+                self.replace_in_jsonb_or_hstore(value, base, subscripts, new)?
             }
             Step::Subscripts(subscripts) => {
                 self.replace_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
@@ -407,13 +417,20 @@ impl FunctionCall<'_, '_> {
 
         // The old part is needed only if the path goes on inside of it.
         let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part_type)? };
-        let value = self.replace_part(TypedValue { value, oid: part_type, type_mod: old.type_mod }, None, rest, new)?;
+        let value =
+            self.replace_at_path(TypedValue { value, oid: part_type, type_mod: old.type_mod }, None, rest, new)?;
         access.assign = Some(constant(value, part_type));
         evaluate(access, old.oid)
     }
 
     /// Assigns an element of a `jsonb` or `hstore` value (manual, 8.14.5). A NULL value counts as an empty one.
-    fn replace_at_keys(&self, old: Value, container: u32, subscripts: &[Subscript], new: TypedValue) -> Result<Value> {
+    fn replace_in_jsonb_or_hstore(
+        &self,
+        old: Value,
+        container: u32,
+        subscripts: &[Subscript],
+        new: TypedValue,
+    ) -> Result<Value> {
         let is_json = container == oid::JSONB;
         if !is_json && !matches!(subscripts, [Subscript { is_slice: false, .. }]) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
@@ -439,7 +456,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Assigns a row whose columns are `shape`.
-    pub(super) fn store_row(
+    pub(super) fn assign_row_values(
         &mut self,
         destination: &Destination,
         shape: &Rc<RowShape>,
@@ -448,7 +465,7 @@ impl FunctionCall<'_, '_> {
         let id = match destination {
             Destination::List(targets) => {
                 self.check_multi_assignment(shape.fields.len(), targets.len())?;
-                return self.store_list(targets, shape.typed_values(values));
+                return self.assign_target_list(targets, shape.typed_values(values));
             }
             Destination::Row(id) => *id,
         };
@@ -458,25 +475,25 @@ impl FunctionCall<'_, '_> {
             let declared_shape = RowShape::of_type(self.frame, declared.oid)?;
             self.check_multi_assignment(shape.fields.len(), declared_shape.fields.len())?;
             let row = declared_shape.cast_row(self.frame, shape.typed_values(values))?;
-            // The variable's type is a domain, whose constraints `store` checks.
+            // The variable's type is a domain, whose constraints `assign_variable` checks.
             if declared_shape.oid != declared.oid {
-                return self.store(id, TypedValue::new(row, declared_shape.oid));
+                return self.assign_variable(id, TypedValue::new(row, declared_shape.oid));
             }
-            self.values[id] = row;
-            self.shapes[id] = Some(declared_shape);
+            self.variable_values[id] = row;
+            self.variable_row_shapes[id] = Some(declared_shape);
             return Ok(());
         }
 
         // A record takes the row's shape. If it has that shape already, as in a loop, its row is reused.
-        match &mut self.values[id] {
-            Value::Record(row) if self.shapes[id].as_ref() == Some(shape) => {
+        match &mut self.variable_values[id] {
+            Value::Record(row) if self.variable_row_shapes[id].as_ref() == Some(shape) => {
                 for (field, value) in row.values.iter_mut().zip(values) {
                     overwrite(field, value);
                 }
             }
             variable => {
                 *variable = shape.make_row(values.into_iter().collect());
-                self.shapes[id] = Some(Rc::clone(shape));
+                self.variable_row_shapes[id] = Some(Rc::clone(shape));
             }
         }
         Ok(())
@@ -508,36 +525,36 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Assigns `values` to `targets` in order. Missing values are NULL, and extra ones are ignored.
-    fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = TypedValue>) -> Result<()> {
+    fn assign_target_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = TypedValue>) -> Result<()> {
         for target in targets {
-            self.store_target(target, values.next().unwrap_or(TypedValue::NULL))?;
+            self.assign_target(target, values.next().unwrap_or(TypedValue::NULL))?;
         }
         Ok(())
     }
 
     /// Assigns the loop variables of FOREACH.
-    pub(super) fn store_array_element(&mut self, destination: &Destination, element: TypedValue) -> Result<()> {
+    pub(super) fn assign_foreach_element(&mut self, destination: &Destination, element: TypedValue) -> Result<()> {
         match (destination, element) {
-            (Destination::Row(id), element) => self.store(*id, element),
-            (Destination::List(targets), element) if targets.len() == 1 => self.store_target(&targets[0], element),
+            (Destination::Row(id), element) => self.assign_variable(*id, element),
+            (Destination::List(targets), element) if targets.len() == 1 => self.assign_target(&targets[0], element),
             (Destination::List(targets), TypedValue { value: Value::Null, .. }) => {
-                self.store_list(targets, std::iter::empty())
+                self.assign_target_list(targets, std::iter::empty())
             }
             (Destination::List(targets), TypedValue { value: Value::Record(row), .. }) => {
-                self.store_list(targets, TypedValue::fields(*row))
+                self.assign_target_list(targets, TypedValue::fields(*row))
             }
             _ => Err(type_mismatch_error("cannot assign non-composite value to a row variable")),
         }
     }
 
     /// Splits the array of FOREACH into elements, or into slices of `slice` dimensions (manual, 43.6.7).
-    pub(super) fn split_array(
+    pub(super) fn split_foreach_array(
         &self,
         typed: TypedValue,
         slice: usize,
         destination: &Destination,
     ) -> Result<Vec<TypedValue>> {
-        let (base_oid, type_mod) = data_type::base_typmod(typed.oid, typed.type_mod);
+        let (base_oid, type_mod) = data_type::base_type_and_typmod(typed.oid, typed.type_mod);
         let array = match typed.value {
             Value::Array(array) => *array,
             Value::Null => {
@@ -561,9 +578,9 @@ impl FunctionCall<'_, '_> {
             Destination::List(targets) => match &targets[..] {
                 [Target { variable, path }] => match path.first() {
                     Some(Step::Field(name)) => {
-                        self.field(*variable, name).map(|(shape, position)| shape.fields[position].oid)?
+                        self.find_record_field(*variable, name).map(|(shape, position)| shape.fields[position].oid)?
                     }
-                    _ => self.type_of(*variable).0,
+                    _ => self.variable_type(*variable).0,
                 },
                 _ => oid::RECORD,
             },

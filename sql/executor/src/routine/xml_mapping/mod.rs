@@ -38,16 +38,16 @@ impl Relation {
 struct XmlMapping<'r, 'a> {
     runtime: &'r Runtime<'a>,
     /// NULL becomes an element with `xsi:nil`, instead of no element.
-    shows_nulls: bool,
+    includes_nulls: bool,
     /// Each row is an element with the table's name, and no element encloses the rows.
-    is_forest: bool,
+    is_table_forest: bool,
     /// The XML namespace of the result; empty for none.
-    namespace: &'r str,
+    target_namespace: &'r str,
 }
 
 /// The place of an element in the result.
 #[derive(Clone, Copy)]
-enum Nesting<'s> {
+enum ElementNesting<'s> {
     /// The element declares the namespaces, and begins with this XML Schema document.
     Outermost(Option<&'s str>),
     Inner,
@@ -62,7 +62,7 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
         return Ok(Value::Null);
     };
 
-    let mapping = XmlMapping { runtime, shows_nulls: *nulls, is_forest: *forest, namespace };
+    let mapping = XmlMapping { runtime, includes_nulls: *nulls, is_table_forest: *forest, target_namespace: namespace };
     let has_schema = result != "xml";
     let has_data = result != "xmlschema";
 
@@ -70,17 +70,17 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
     let xsd = match (kind, source) {
         ("table", [Value::Oid(oid)]) => {
             let missing = || Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
-            let table = mapping.relations(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
+            let table = mapping.relations_where(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
             let xsd = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
             if has_data {
-                mapping.write_table(&table, Nesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_table(&table, ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
-        ("query", [Value::Text(query)]) => mapping.run(query, |runtime, columns, rows| {
+        ("query", [Value::Text(query)]) => mapping.run_read_only_query(query, |runtime, columns, rows| {
             let xsd = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
             if has_data {
-                let nesting = Nesting::Outermost(xsd.as_deref());
+                let nesting = ElementNesting::Outermost(xsd.as_deref());
                 mapping.write_rows(runtime, &columns, &rows, None, nesting, &mut out)?;
             }
             Ok(xsd)
@@ -93,17 +93,17 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
             mapping.write_cursor(cursor, *count, &mut out).map(|()| None)?
         }
         ("schema", [Value::Text(name)]) => {
-            let tables = mapping.tables_of(name)?;
+            let tables = mapping.readable_tables_in(name)?;
             let xsd = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
             if has_data {
-                mapping.write_schema(name, &tables, Nesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_schema(name, &tables, ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
         _ => {
             let xsd = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
             if has_data {
-                mapping.write_database(Nesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_database(ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
@@ -131,7 +131,11 @@ impl XmlMapping<'_, '_> {
     }
 
     /// Runs read-only statements. Hands the result of the last one to `consume`, with a runtime that knows its types.
-    fn run<T>(&self, text: &str, consume: impl FnOnce(&Runtime<'_>, Vec<Column>, Rows) -> Result<T>) -> Result<T> {
+    fn run_read_only_query<T>(
+        &self,
+        text: &str,
+        consume: impl FnOnce(&Runtime<'_>, Vec<Column>, Rows) -> Result<T>,
+    ) -> Result<T> {
         let in_query = |error: Error| match error.position() {
             Some(position) => error.with_internal(text, Some(position)).with_position(None),
             None => error,
@@ -159,13 +163,13 @@ impl XmlMapping<'_, '_> {
         result
     }
 
-    fn select(&self, query: &str) -> Result<Rows> {
-        self.run(query, |_, _, rows| Ok(rows))
+    fn select_rows(&self, query: &str) -> Result<Rows> {
+        self.run_read_only_query(query, |_, _, rows| Ok(rows))
     }
 
     /// Returns the relations `c` in schemas `n` that satisfy `condition`, by name.
-    fn relations(&self, condition: &str) -> Result<Vec<Relation>> {
-        let rows = self.select(&format!(
+    fn relations_where(&self, condition: &str) -> Result<Vec<Relation>> {
+        let rows = self.select_rows(&format!(
             "SELECT c.oid, n.nspname, c.relname FROM pg_catalog.pg_class c \
              JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE {condition} ORDER BY c.relname"
         ))?;
@@ -177,27 +181,27 @@ impl XmlMapping<'_, '_> {
 
     /// Returns the tables of a schema that the user may read. Fails with 3F000 for an unknown schema, and with 42501
     /// without USAGE on it.
-    fn tables_of(&self, schema: &str) -> Result<Vec<Relation>> {
+    fn readable_tables_in(&self, schema: &str) -> Result<Vec<Relation>> {
         let literal = format!("'{}'", schema.replace('\'', "''"));
 
-        let usage = self.select(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
+        let usage = self.select_rows(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
         if usage.concat().first() != Some(&Value::Bool(true)) {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}")));
         }
-        self.relations(&format!("n.nspname = {literal} AND {VISIBLE_TABLE_CONDITION}"))
+        self.relations_where(&format!("n.nspname = {literal} AND {VISIBLE_TABLE_CONDITION}"))
     }
 
-    fn schemas(&self) -> Result<Vec<String>> {
+    fn visible_schemas(&self) -> Result<Vec<String>> {
         let query =
             format!("SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE {VISIBLE_SCHEMA_CONDITION} ORDER BY 1");
-        Ok(self.select(&query)?.iter().map(|row| text_at(row, 0)).collect())
+        Ok(self.select_rows(&query)?.iter().map(|row| text_at(row, 0)).collect())
     }
 
-    fn write_start_tag(&self, name: &str, nesting: Nesting<'_>, out: &mut String) {
+    fn write_start_tag(&self, name: &str, nesting: ElementNesting<'_>, out: &mut String) {
         _ = write!(out, "<{name}");
-        if let Nesting::Outermost(schema) = nesting {
+        if let ElementNesting::Outermost(schema) = nesting {
             out.push_str(" xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"");
-            match (self.namespace, schema) {
+            match (self.target_namespace, schema) {
                 ("", None) => {}
                 ("", Some(_)) => out.push_str(" xsi:noNamespaceSchemaLocation=\"#\""),
                 (namespace, None) => _ = write!(out, " xmlns=\"{namespace}\""),
@@ -211,7 +215,7 @@ impl XmlMapping<'_, '_> {
     fn write_element(
         &self,
         name: Option<&str>,
-        nesting: Nesting<'_>,
+        nesting: ElementNesting<'_>,
         out: &mut String,
         content: impl FnOnce(&mut String) -> Result<()>,
     ) -> Result<()> {
@@ -219,7 +223,7 @@ impl XmlMapping<'_, '_> {
             self.write_start_tag(name, nesting, out);
             out.push('\n');
         }
-        if let Nesting::Outermost(Some(schema)) = nesting {
+        if let ElementNesting::Outermost(Some(schema)) = nesting {
             _ = writeln!(out, "{schema}\n");
         }
         content(out)?;
@@ -236,18 +240,18 @@ impl XmlMapping<'_, '_> {
         columns: &[Column],
         rows: &[Vec<Value>],
         table: Option<&str>,
-        nesting: Nesting<'_>,
+        nesting: ElementNesting<'_>,
         out: &mut String,
     ) -> Result<()> {
         let names = Vec::from_iter(columns.iter().map(|column| element_name(&column.name)));
-        let row_name = table.filter(|_| self.is_forest).unwrap_or("row");
+        let row_name = table.filter(|_| self.is_table_forest).unwrap_or("row");
         // In a forest no element encloses the rows, so each row declares the namespaces itself.
         let row_nesting = match nesting {
-            Nesting::Outermost(_) if self.is_forest => Nesting::Outermost(None),
-            _ => Nesting::Inner,
+            ElementNesting::Outermost(_) if self.is_table_forest => ElementNesting::Outermost(None),
+            _ => ElementNesting::Inner,
         };
 
-        let root_name = if self.is_forest { None } else { Some(table.unwrap_or("table")) };
+        let root_name = if self.is_table_forest { None } else { Some(table.unwrap_or("table")) };
         self.write_element(root_name, nesting, out, |out| {
             for row in rows {
                 self.runtime.host().interrupted()?;
@@ -257,7 +261,7 @@ impl XmlMapping<'_, '_> {
                     if !value.is_null() {
                         let text = runtime.xml_content(column.oid, value)?;
                         _ = writeln!(out, "  <{name}>{text}</{name}>");
-                    } else if self.shows_nulls {
+                    } else if self.includes_nulls {
                         _ = writeln!(out, "  <{name} xsi:nil=\"true\"/>");
                     }
                 }
@@ -280,30 +284,36 @@ impl XmlMapping<'_, '_> {
         // The cursor's own catalog knows the types of its columns.
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());
-        self.write_rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)
+        self.write_rows(&runtime, &columns, &rows, None, ElementNesting::Outermost(None), out)
     }
 
-    fn write_table(&self, table: &Relation, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+    fn write_table(&self, table: &Relation, nesting: ElementNesting<'_>, out: &mut String) -> Result<()> {
         let name = element_name(&table.name);
-        self.run(&table.select_sql(), |runtime, columns, rows| {
+        self.run_read_only_query(&table.select_sql(), |runtime, columns, rows| {
             self.write_rows(runtime, &columns, &rows, Some(&name), nesting, out)
         })
     }
 
-    fn write_schema(&self, name: &str, tables: &[Relation], nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+    fn write_schema(
+        &self,
+        name: &str,
+        tables: &[Relation],
+        nesting: ElementNesting<'_>,
+        out: &mut String,
+    ) -> Result<()> {
         self.write_element(Some(&element_name(name)), nesting, out, |out| {
             for table in tables {
-                self.write_table(table, Nesting::Inner, out)?;
+                self.write_table(table, ElementNesting::Inner, out)?;
                 out.push('\n');
             }
             Ok(())
         })
     }
 
-    fn write_database(&self, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+    fn write_database(&self, nesting: ElementNesting<'_>, out: &mut String) -> Result<()> {
         self.write_element(Some(&element_name(&self.runtime.session_snapshot.database)), nesting, out, |out| {
-            for name in self.schemas()? {
-                self.write_schema(&name, &self.tables_of(&name)?, Nesting::Inner, out)?;
+            for name in self.visible_schemas()? {
+                self.write_schema(&name, &self.readable_tables_in(&name)?, ElementNesting::Inner, out)?;
                 out.push('\n');
             }
             Ok(())
