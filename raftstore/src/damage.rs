@@ -51,7 +51,7 @@ impl DamageSlot {
     }
 
     /// Records that the known damage keeps the store from applying its log.
-    pub(crate) fn block_apply(&self) {
+    pub(crate) fn mark_apply_blocked(&self) {
         if let Some(damage) = &mut *self.0.lock() {
             damage.blocks_apply = true;
         }

@@ -5,7 +5,8 @@
 //!   key                                   value
 //!   'R' region u64                        1u8 ‖ wire::Region (protobuf)      region state: range, epoch, peers
 //!   'A' region u64                        1u8 ‖ index u64 ‖ term u64 ‖ commit u64    apply state
-//!   'T' region u64                        1u8 ‖ peer u64 ‖ conf_ver u64 ‖ version u64   tombstone of a destroyed replica
+//!   'T' region u64                        1u8 ‖ peer u64 ‖ conf_ver u64 ‖ version u64   tombstone of a destroyed
+//! replica
 //!                                         [‖ target u64 ‖ version u64]        of a region that was merged into another
 //!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  the region's merge state, if it has one
 //!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being installed
@@ -43,10 +44,10 @@ pub(crate) const FORMAT_VERSION: u8 = 1;
 const REGION_STATE_PREFIX: u8 = b'R';
 const APPLY_STATE_PREFIX: u8 = b'A';
 const TOMBSTONE_PREFIX: u8 = b'T';
-const SNAPSHOT_MARKER_PREFIX: u8 = b'S';
+const SNAPSHOT_INSTALL_MARKER_PREFIX: u8 = b'S';
 const MERGE_STATE_PREFIX: u8 = b'M';
 /// The key in `meta` under which each sync of the state engine writes its number.
-pub(crate) const SYNC_NUMBER_KEY: &[u8] = b"W";
+pub(crate) const ENGINE_SYNC_COUNTER_KEY: &[u8] = b"W";
 
 /// The position at which a new region's log starts, as if earlier entries had been applied and truncated. It is not 0,
 /// so that an empty replica cannot catch up by appends alone and needs a snapshot.
@@ -82,11 +83,11 @@ pub struct BadRecord {
     pub why: String,
 }
 
-fn bad_record(description: &'static str, reason: impl Into<String>) -> BadRecord {
+fn bad_record_error(description: &'static str, reason: impl Into<String>) -> BadRecord {
     BadRecord { what: description, why: reason.into() }
 }
 
-fn key(kind: u8, region: RegionId) -> Bytes {
+fn region_meta_key(kind: u8, region: RegionId) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_u8(kind);
     key.put_u64(region.0);
@@ -95,7 +96,7 @@ fn key(kind: u8, region: RegionId) -> Bytes {
 
 /// Key of a region's state in `meta`.
 pub fn region_key(region: RegionId) -> Bytes {
-    key(REGION_STATE_PREFIX, region)
+    region_meta_key(REGION_STATE_PREFIX, region)
 }
 
 /// First key of all region states in `meta`, and the first key after them.
@@ -105,12 +106,12 @@ pub fn region_keys() -> (Bytes, Bytes) {
 
 /// Key of a region's apply state in `meta`.
 pub fn apply_key(region: RegionId) -> Bytes {
-    key(APPLY_STATE_PREFIX, region)
+    region_meta_key(APPLY_STATE_PREFIX, region)
 }
 
 /// Key of a region's tombstone in `meta`.
 pub fn tombstone_key(region: RegionId) -> Bytes {
-    key(TOMBSTONE_PREFIX, region)
+    region_meta_key(TOMBSTONE_PREFIX, region)
 }
 
 /// First key of all tombstones in `meta`, and the first key after them.
@@ -121,36 +122,40 @@ pub fn tombstone_keys() -> (Bytes, Bytes) {
 /// The region whose record in `meta` has this key.
 pub fn region_of_key(key: &[u8]) -> Result<RegionId, BadRecord> {
     let id = key.get(1..).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
-    id.map(RegionId).ok_or_else(|| bad_record("key of a region's record", format!("{} bytes long", key.len())))
+    id.map(RegionId).ok_or_else(|| bad_record_error("key of a region's record", format!("{} bytes long", key.len())))
 }
 
 /// Returns the `meta` key of the marker record that exists while a region is installing a Raft snapshot.
 pub fn snapshot_key(region: RegionId) -> Bytes {
-    key(SNAPSHOT_MARKER_PREFIX, region)
+    region_meta_key(SNAPSHOT_INSTALL_MARKER_PREFIX, region)
 }
 
 /// Key of a region's merge state in `meta`.
 pub fn merges_key(region: RegionId) -> Bytes {
-    key(MERGE_STATE_PREFIX, region)
+    region_meta_key(MERGE_STATE_PREFIX, region)
 }
 
 /// First key of all snapshot markers in `meta`, and the first key after them.
 pub fn snapshot_keys() -> (Bytes, Bytes) {
-    (Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX]), Bytes::from_static(&[SNAPSHOT_MARKER_PREFIX + 1]))
+    (Bytes::from_static(&[SNAPSHOT_INSTALL_MARKER_PREFIX]), Bytes::from_static(&[SNAPSHOT_INSTALL_MARKER_PREFIX + 1]))
 }
 
 /// Checks a record's leading format version, and returns the bytes after it. `body` is their required length, if it
 /// is fixed. `description` names the record in errors.
-fn strip_version<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
+fn strip_format_version<'a>(
+    description: &'static str,
+    bytes: &'a [u8],
+    body: Option<usize>,
+) -> Result<&'a [u8], BadRecord> {
     match bytes.split_first() {
         Some((&FORMAT_VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
         Some((&FORMAT_VERSION, rest)) => {
-            Err(bad_record(description, format!("{} bytes after the version", rest.len())))
+            Err(bad_record_error(description, format!("{} bytes after the version", rest.len())))
         }
         Some((other, _)) => {
-            Err(bad_record(description, format!("version {other}, this program knows {FORMAT_VERSION}")))
+            Err(bad_record_error(description, format!("version {other}, this program knows {FORMAT_VERSION}")))
         }
-        None => Err(bad_record(description, "empty")),
+        None => Err(bad_record_error(description, "empty")),
     }
 }
 
@@ -166,9 +171,9 @@ pub fn encode_region(region: &Region) -> Bytes {
 /// Decodes a region state record that [`encode_region`] wrote.
 pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
     let description = "region state";
-    let region = wire::Region::decode(strip_version(description, bytes, None)?)
-        .map_err(|e| bad_record(description, e.to_string()))?;
-    Region::try_from(region).map_err(|e| bad_record(description, e.to_string()))
+    let region = wire::Region::decode(strip_format_version(description, bytes, None)?)
+        .map_err(|e| bad_record_error(description, e.to_string()))?;
+    Region::try_from(region).map_err(|e| bad_record_error(description, e.to_string()))
 }
 
 /// Encodes an apply state record.
@@ -183,11 +188,11 @@ pub fn encode_apply(state: ApplyState) -> Bytes {
 
 /// Decodes an apply state record that [`encode_apply`] wrote.
 pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
-    let mut rest = strip_version("apply state", bytes, Some(24))?;
+    let mut rest = strip_format_version("apply state", bytes, Some(24))?;
     let applied = Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) };
     let commit = LogIndex(rest.get_u64());
     if commit < applied.index {
-        return Err(bad_record("apply state", format!("applied {} is ahead of commit {commit}", applied.index)));
+        return Err(bad_record_error("apply state", format!("applied {} is ahead of commit {commit}", applied.index)));
     }
     Ok(ApplyState { applied, commit })
 }
@@ -210,10 +215,10 @@ pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
 /// Decodes a tombstone record that [`encode_tombstone`] wrote.
 pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     let description = "tombstone";
-    let mut rest = strip_version(description, bytes, None)?;
+    let mut rest = strip_format_version(description, bytes, None)?;
     // There are three u64 fields, and two more if the region was merged into another.
     if ![24, 40].contains(&rest.len()) {
-        return Err(bad_record(description, format!("{} bytes after the version", rest.len())));
+        return Err(bad_record_error(description, format!("{} bytes after the version", rest.len())));
     }
 
     let peer = PeerId(rest.get_u64());
@@ -234,9 +239,9 @@ pub fn encode_merges(merges: &MergeState) -> Bytes {
 /// Decodes a merge state record that [`encode_merges`] wrote.
 pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
     let description = "record of merges";
-    let record = wire::MergeRecord::decode(strip_version(description, bytes, None)?)
-        .map_err(|e| bad_record(description, e.to_string()))?;
-    MergeState::from_wire(record).map_err(|e| bad_record(description, e))
+    let record = wire::MergeRecord::decode(strip_format_version(description, bytes, None)?)
+        .map_err(|e| bad_record_error(description, e.to_string()))?;
+    MergeState::from_wire(record).map_err(|e| bad_record_error(description, e))
 }
 
 /// Encodes a log position.
@@ -250,7 +255,7 @@ pub fn encode_position(position: Position) -> Bytes {
 
 /// Decodes a log position that [`encode_position`] wrote.
 pub fn decode_position(bytes: &[u8]) -> Result<Position, BadRecord> {
-    let mut rest = strip_version("log position", bytes, Some(16))?;
+    let mut rest = strip_format_version("log position", bytes, Some(16))?;
     Ok(Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) })
 }
 

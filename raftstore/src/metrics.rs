@@ -21,25 +21,25 @@ const SIZE_BUCKETS: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_14
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
 const REGION_CLASSES: [&str; 2] = ["meta", "user"];
 
-fn region_class(region: RegionId) -> usize {
+fn region_class_index(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
 }
 
 /// The Raft proposal metrics of one class of regions: either PD's region, or all user regions.
 pub(crate) struct ProposalMetrics {
-    pub(crate) applied: IntCounter,
-    pub(crate) refused: IntCounter,
-    pub(crate) unknown: IntCounter,
+    pub(crate) applied_total: IntCounter,
+    pub(crate) refused_total: IntCounter,
+    pub(crate) unknown_outcome_total: IntCounter,
     /// The time from a proposal until it is applied on the leader.
-    pub(crate) seconds: Histogram,
+    pub(crate) latency_seconds: Histogram,
 }
 
 /// The metrics of snapshot transfers in one direction.
 pub(crate) struct SnapshotTransferMetrics {
-    pub(crate) running: IntGauge,
-    pub(crate) done: IntCounter,
-    pub(crate) failed: IntCounter,
-    pub(crate) bytes: IntCounter,
+    pub(crate) in_progress: IntGauge,
+    pub(crate) succeeded_total: IntCounter,
+    pub(crate) failed_total: IntCounter,
+    pub(crate) bytes_total: IntCounter,
 }
 
 /// A store's snapshot transfers in progress, and its totals since it started.
@@ -59,11 +59,11 @@ pub struct SnapshotCounts {
 
 /// The gauges that are computed from the replicas on each scrape.
 struct ReplicaGauges {
-    replicas: IntGaugeVec,
-    leaders: IntGaugeVec,
-    hibernating: IntGaugeVec,
-    unapplied: IntGaugeVec,
-    queues: IntGaugeVec,
+    replica_count: IntGaugeVec,
+    leader_count: IntGaugeVec,
+    hibernating_count: IntGaugeVec,
+    unapplied_entries: IntGaugeVec,
+    queue_lengths: IntGaugeVec,
 }
 
 /// The counters of one store.
@@ -71,26 +71,26 @@ pub struct Metrics {
     registry: Registry,
     proposals: [ProposalMetrics; 2],
     pub(crate) log_write_seconds: Histogram,
-    pub(crate) log_write_regions: Histogram,
-    pub(crate) log_bytes: Histogram,
+    pub(crate) regions_per_log_write: Histogram,
+    pub(crate) log_write_bytes: Histogram,
     pub(crate) slow_score: IntGauge,
     pub(crate) compaction_debt: IntGauge,
-    pub(crate) disk_room: IntGauge,
+    pub(crate) disk_space_level: IntGauge,
     pub(crate) apply_seconds: Histogram,
     pub(crate) applied_entries: [IntCounter; 2],
-    pub(crate) sent: SnapshotTransferMetrics,
-    pub(crate) received: SnapshotTransferMetrics,
+    pub(crate) snapshots_sent: SnapshotTransferMetrics,
+    pub(crate) snapshots_received: SnapshotTransferMetrics,
     replica_gauges: ReplicaGauges,
     pub(crate) traced_proposals: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
-pub(crate) struct ReplicaSample {
+pub(crate) struct ReplicaGaugeSample {
     pub(crate) region: RegionId,
     pub(crate) is_leader: bool,
-    pub(crate) hibernating: bool,
+    pub(crate) is_hibernating: bool,
     /// Entries that are known to be committed and not applied.
-    pub(crate) unapplied: u64,
+    pub(crate) unapplied_entries: u64,
 }
 
 impl Metrics {
@@ -99,28 +99,28 @@ impl Metrics {
         let registry = Registry::new_custom(None, Some(labels)).expect("a label that is valid");
         let factory = MetricFactory(&registry);
 
-        let proposals = factory.counters("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
-        let seconds = factory.histograms(
+        let proposals = factory.counter_vec("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
+        let seconds = factory.histogram_vec(
             "propose_seconds",
             "From a proposal to its effect on the leader: log, quorum, apply.",
             DURATION_BUCKETS,
         );
         let proposal_metrics = |class| ProposalMetrics {
-            applied: proposals.with_label_values(&[class, "applied"]),
-            refused: proposals.with_label_values(&[class, "refused"]),
-            unknown: proposals.with_label_values(&[class, "unknown"]),
-            seconds: seconds.with_label_values(&[class]),
+            applied_total: proposals.with_label_values(&[class, "applied"]),
+            refused_total: proposals.with_label_values(&[class, "refused"]),
+            unknown_outcome_total: proposals.with_label_values(&[class, "unknown"]),
+            latency_seconds: seconds.with_label_values(&[class]),
         };
 
-        let entries = factory.counters("applied_entries_total", "Entries applied by this store.", &["class"]);
-        let running = factory.gauges("snapshots_running", "Transfers under way.", &["direction"]);
-        let ended = factory.counters("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
-        let bytes = factory.counters("snapshot_bytes_total", "Bytes of whole transfers.", &["direction"]);
+        let entries = factory.counter_vec("applied_entries_total", "Entries applied by this store.", &["class"]);
+        let running = factory.gauge_vec("snapshots_running", "Transfers under way.", &["direction"]);
+        let ended = factory.counter_vec("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
+        let bytes = factory.counter_vec("snapshot_bytes_total", "Bytes of whole transfers.", &["direction"]);
         let transfers = |direction| SnapshotTransferMetrics {
-            running: running.with_label_values(&[direction]),
-            done: ended.with_label_values(&[direction, "done"]),
-            failed: ended.with_label_values(&[direction, "failed"]),
-            bytes: bytes.with_label_values(&[direction]),
+            in_progress: running.with_label_values(&[direction]),
+            succeeded_total: ended.with_label_values(&[direction, "done"]),
+            failed_total: ended.with_label_values(&[direction, "failed"]),
+            bytes_total: bytes.with_label_values(&[direction]),
         };
 
         Metrics {
@@ -130,12 +130,12 @@ impl Metrics {
                 "One write of the Raft log, with its sync.",
                 DURATION_BUCKETS,
             ),
-            log_write_regions: factory.histogram(
+            regions_per_log_write: factory.histogram(
                 "log_write_regions",
                 "Regions in one write of the Raft log.",
                 REGION_COUNT_BUCKETS,
             ),
-            log_bytes: factory.histogram(
+            log_write_bytes: factory.histogram(
                 "log_write_bytes",
                 "Bytes of entries in one write of the Raft log.",
                 SIZE_BUCKETS,
@@ -143,7 +143,7 @@ impl Metrics {
             slow_score: factory.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
             compaction_debt: factory
                 .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
-            disk_room: factory.gauge(
+            disk_space_level: factory.gauge(
                 "disk_room",
                 "0: enough. 1: below the reserve, others lead. 2: nearly none, nothing is appended.",
             ),
@@ -153,14 +153,14 @@ impl Metrics {
                 DURATION_BUCKETS,
             ),
             applied_entries: REGION_CLASSES.map(|class| entries.with_label_values(&[class])),
-            sent: transfers("sent"),
-            received: transfers("received"),
+            snapshots_sent: transfers("sent"),
+            snapshots_received: transfers("received"),
             replica_gauges: ReplicaGauges {
-                replicas: factory.gauges("regions", "Replicas on this store.", &["class"]),
-                leaders: factory.gauges("region_leaders", "Regions this store leads.", &["class"]),
-                hibernating: factory.gauges("regions_hibernating", "Replicas that sleep.", &["class"]),
-                unapplied: factory.gauges("unapplied_entries", "Committed and not yet applied.", &["class"]),
-                queues: factory.gauges("queue_length", "What waits in the store.", &["queue"]),
+                replica_count: factory.gauge_vec("regions", "Replicas on this store.", &["class"]),
+                leader_count: factory.gauge_vec("region_leaders", "Regions this store leads.", &["class"]),
+                hibernating_count: factory.gauge_vec("regions_hibernating", "Replicas that sleep.", &["class"]),
+                unapplied_entries: factory.gauge_vec("unapplied_entries", "Committed and not yet applied.", &["class"]),
+                queue_lengths: factory.gauge_vec("queue_length", "What waits in the store.", &["queue"]),
             },
             registry,
             traced_proposals: Default::default(),
@@ -168,24 +168,30 @@ impl Metrics {
     }
 
     /// Returns the proposal metrics for the region's class: PD's region, or any other.
-    pub(crate) fn proposals(&self, region: RegionId) -> &ProposalMetrics {
-        &self.proposals[region_class(region)]
+    pub(crate) fn proposal_metrics(&self, region: RegionId) -> &ProposalMetrics {
+        &self.proposals[region_class_index(region)]
     }
 
-    pub(crate) fn count_applied(&self, region: RegionId, entries: usize) {
-        self.applied_entries[region_class(region)].inc_by(entries as u64);
+    pub(crate) fn count_applied_entries(&self, region: RegionId, entries: usize) {
+        self.applied_entries[region_class_index(region)].inc_by(entries as u64);
     }
 
     /// Sets the gauges from the current replicas and the named queue lengths.
-    pub(crate) fn update_gauges(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
-        let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.replica_gauges;
+    pub(crate) fn update_gauges(&self, replicas: &[ReplicaGaugeSample], queues: &[(&str, usize)]) {
+        let ReplicaGauges {
+            replica_count: all,
+            leader_count: leaders,
+            hibernating_count: hibernating,
+            unapplied_entries: unapplied,
+            queue_lengths: lengths,
+        } = &self.replica_gauges;
         for (class_index, name) in REGION_CLASSES.iter().enumerate() {
-            let samples = || replicas.iter().filter(|replica| region_class(replica.region) == class_index);
+            let samples = || replicas.iter().filter(|replica| region_class_index(replica.region) == class_index);
             let set = |gauge: &IntGaugeVec, value: u64| gauge.with_label_values(&[name]).set(value as i64);
             set(all, samples().count() as u64);
             set(leaders, samples().filter(|replica| replica.is_leader).count() as u64);
-            set(hibernating, samples().filter(|replica| replica.hibernating).count() as u64);
-            set(unapplied, samples().map(|replica| replica.unapplied).sum());
+            set(hibernating, samples().filter(|replica| replica.is_hibernating).count() as u64);
+            set(unapplied, samples().map(|replica| replica.unapplied_entries).sum());
         }
 
         for (name, length) in queues {
@@ -200,33 +206,33 @@ impl Metrics {
 
     /// Returns the counts of snapshots sent and received.
     pub fn snapshots(&self) -> SnapshotCounts {
-        let Metrics { sent, received, .. } = self;
-        let running = |transfers: &SnapshotTransferMetrics| transfers.running.get().max(0) as u64;
+        let Metrics { snapshots_sent: sent, snapshots_received: received, .. } = self;
+        let running = |transfers: &SnapshotTransferMetrics| transfers.in_progress.get().max(0) as u64;
         SnapshotCounts {
             sending: running(sent),
             receiving: running(received),
-            sent: sent.done.get(),
-            received: received.done.get(),
-            bytes: sent.bytes.get() + received.bytes.get(),
+            sent: sent.succeeded_total.get(),
+            received: received.succeeded_total.get(),
+            bytes: sent.bytes_total.get() + received.bytes_total.get(),
         }
     }
 }
 
 impl SnapshotTransferMetrics {
     /// Counts the start of a snapshot transfer.
-    pub(crate) fn begin(&self) {
-        self.running.inc();
+    pub(crate) fn record_start(&self) {
+        self.in_progress.inc();
     }
 
     /// Counts the end of a snapshot transfer. `bytes` is its size if it succeeded, and `None` if it failed.
-    pub(crate) fn end(&self, bytes: Option<u64>) {
-        self.running.dec();
+    pub(crate) fn record_end(&self, bytes: Option<u64>) {
+        self.in_progress.dec();
         match bytes {
             Some(bytes) => {
-                self.done.inc();
-                self.bytes.inc_by(bytes);
+                self.succeeded_total.inc();
+                self.bytes_total.inc_by(bytes);
             }
-            None => self.failed.inc(),
+            None => self.failed_total.inc(),
         }
     }
 }
@@ -241,7 +247,7 @@ impl MetricFactory<'_> {
         metric
     }
 
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
+    fn counter_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
         self.register(IntCounterVec::new(opts(name, help), labels))
     }
 
@@ -249,11 +255,11 @@ impl MetricFactory<'_> {
         self.register(IntGauge::with_opts(opts(name, help)))
     }
 
-    fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+    fn gauge_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
         self.register(IntGaugeVec::new(opts(name, help), labels))
     }
 
-    fn histograms(&self, name: &str, help: &str, buckets: &[f64]) -> HistogramVec {
+    fn histogram_vec(&self, name: &str, help: &str, buckets: &[f64]) -> HistogramVec {
         let opts = HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec());
         self.register(HistogramVec::new(opts, &["class"]))
     }
@@ -275,19 +281,19 @@ mod tests {
     #[test]
     fn regions_are_counted_by_class_and_transfers_by_outcome() {
         let metrics = Metrics::new(StoreId(3));
-        let counted = |region, leads| ReplicaSample {
+        let counted = |region, leads| ReplicaGaugeSample {
             region: RegionId(region),
             is_leader: leads,
-            hibernating: !leads,
-            unapplied: 2,
+            is_hibernating: !leads,
+            unapplied_entries: 2,
         };
         metrics.update_gauges(&[counted(1, true), counted(5, true), counted(6, false)], &[("requests", 7)]);
-        metrics.proposals(RegionId(9)).applied.inc();
-        metrics.sent.begin();
-        metrics.sent.end(Some(100));
-        metrics.sent.begin();
-        metrics.sent.end(None);
-        metrics.received.begin();
+        metrics.proposal_metrics(RegionId(9)).applied_total.inc();
+        metrics.snapshots_sent.record_start();
+        metrics.snapshots_sent.record_end(Some(100));
+        metrics.snapshots_sent.record_start();
+        metrics.snapshots_sent.record_end(None);
+        metrics.snapshots_received.record_start();
 
         let counts = SnapshotCounts { receiving: 1, sent: 1, bytes: 100, ..SnapshotCounts::default() };
         assert_eq!(metrics.snapshots(), counts);

@@ -47,6 +47,6 @@ impl Drain for TracingDrain {
 }
 
 /// The logger of one replica.
-pub(crate) fn logger(region: RegionId, peer: Peer) -> Logger {
+pub(crate) fn replica_logger(region: RegionId, peer: Peer) -> Logger {
     Logger::root(TracingDrain { region, peer }.filter_level(Level::Warning).ignore_res(), o!())
 }

@@ -32,7 +32,7 @@ macro_rules! child_span {
 /// child spans.
 #[derive(Default)]
 pub(crate) struct TracedProposals {
-    count: AtomicUsize,
+    span_count: AtomicUsize,
     spans: Mutex<Vec<(RegionId, Span)>>,
 }
 
@@ -44,19 +44,19 @@ pub(crate) struct TracedProposal<'a> {
 
 impl TracedProposals {
     /// Starts the span of a proposal to `region`, if the caller is traced.
-    pub(crate) fn start(&self, region: RegionId, bytes: usize) -> Option<TracedProposal<'_>> {
+    pub(crate) fn start_proposal_span(&self, region: RegionId, bytes: usize) -> Option<TracedProposal<'_>> {
         let span = child_span!("raft.propose", region = region.0, bytes);
         // A span without an id is not traced.
         span.id()?;
         self.spans.lock().push((region, span.clone()));
-        self.count.fetch_add(1, Ordering::Relaxed);
+        self.span_count.fetch_add(1, Ordering::Relaxed);
         Some(TracedProposal { registry: self, span })
     }
 
     /// Records a Raft log write in the traces of the proposals that may be waiting for it. It starts a child span under
     /// each traced proposal whose region passes `has_entries`. Drop the returned spans when the write has completed.
     pub(crate) fn record_log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
-        if self.count.load(Ordering::Relaxed) == 0 {
+        if self.span_count.load(Ordering::Relaxed) == 0 {
             return Vec::new();
         }
         let spans = self.spans.lock();
@@ -69,7 +69,7 @@ impl TracedProposals {
 
 impl Drop for TracedProposal<'_> {
     fn drop(&mut self) {
-        self.registry.count.fetch_sub(1, Ordering::Relaxed);
+        self.registry.span_count.fetch_sub(1, Ordering::Relaxed);
         self.registry.spans.lock().retain(|(_, span)| span.id() != self.span.id());
     }
 }

@@ -25,7 +25,7 @@ pub fn is_heavy(entry: &Entry) -> bool {
     let is_light = |number, field: &[u8]| match number {
         COMMAND_PROPOSALS_FIELD => {
             field.len() <= MAX_LIGHT_PROPOSAL_BYTES
-                && has_only_ops(
+                && has_only_op_kinds(
                     field,
                     &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_DELETE_RANGE_FIELD, OP_MOVE_FIELD, OP_MARK_FIELD],
                 )
@@ -47,7 +47,7 @@ pub(crate) fn is_heavy_proposal(proposal: &wire::Proposal, bytes: usize) -> bool
 /// Returns whether applying all of `tasks` takes only one small engine write of single keys, and changes no region.
 pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
     let is_plain = |number, field: &[u8]| {
-        number == COMMAND_PROPOSALS_FIELD && has_only_ops(field, &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_MOVE_FIELD])
+        number == COMMAND_PROPOSALS_FIELD && has_only_op_kinds(field, &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_MOVE_FIELD])
     };
     let mut bytes = 0;
     let mut fits = |entry: &Entry| {
@@ -60,7 +60,7 @@ pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
 }
 
 /// Returns whether the encoded `proposal` has only operations whose protobuf field number is in `kinds`.
-fn has_only_ops(proposal: &[u8], kinds: &[u32]) -> bool {
+fn has_only_op_kinds(proposal: &[u8], kinds: &[u32]) -> bool {
     all_protobuf_fields_match(proposal, |number, op| {
         number != PROPOSAL_OPS_FIELD || all_protobuf_fields_match(op, |kind, _| kinds.contains(&kind))
     })

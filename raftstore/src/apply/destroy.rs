@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Returns the writes that replace a replica's metadata records by a tombstone. The region's data is kept.
-pub(crate) fn tombstone_writes(region: RegionId, tombstone: Tombstone) -> [WriteOp; 4] {
+pub(crate) fn tombstone_ops(region: RegionId, tombstone: Tombstone) -> [WriteOp; 4] {
     [
         WriteOp::Put(Cf::Meta, keys::tombstone_key(region), keys::encode_tombstone(tombstone)),
         WriteOp::Delete(Cf::Meta, keys::region_key(region)),
@@ -19,7 +19,7 @@ pub(crate) fn tombstone_writes(region: RegionId, tombstone: Tombstone) -> [Write
 
 /// Returns the writes that delete a replica's data and metadata and leave a tombstone. They are idempotent.
 pub(crate) fn destroy_replica_ops(region: &Region, tombstone: Tombstone) -> Vec<WriteOp> {
-    let mut ops = tombstone_writes(region.id, tombstone).to_vec();
+    let mut ops = tombstone_ops(region.id, tombstone).to_vec();
     if !region.range.is_empty() {
         ops.extend(clear_range_ops(region));
     }

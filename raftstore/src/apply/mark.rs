@@ -29,9 +29,9 @@ impl ApplyBatch<'_> {
         }
 
         // Every replica must hash the state after exactly this entry, so the pending writes go to the engine first.
-        if !self.planted_early_checksum {
+        if !self.has_early_checksum_bug {
             self.write_apply_state(region, position);
-            self.flush()?;
+            self.flush_to_engine()?;
         }
 
         let snapshot = self.engine.snapshot();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proto::{Cf, LogIndex, Region, Term, wire, wire::RegionError};
 use tracing::info;
 
-use super::{ApplyBatch, corrupt_entry_error, region_change::RegionChangeResult, tombstone_writes};
+use super::{ApplyBatch, corrupt_entry_error, region_change::RegionChangeResult, tombstone_ops};
 use crate::{
     effect::{MergeStep, RegionChange},
     engine::{EngineError, WriteOp},
@@ -18,7 +18,7 @@ use crate::{
 
 impl ApplyBatch<'_> {
     /// Applies PrepareMerge: the source region stops serving requests and waits for its target.
-    pub(super) fn prepare_merge(
+    pub(super) fn apply_prepare_merge(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
@@ -36,8 +36,8 @@ impl ApplyBatch<'_> {
         self.write_merge_state(region, MergeState { prepared, ..record });
 
         // The new epoch makes apply refuse every proposal that follows in the log.
-        let new_region = Arc::new(merge::with_next_version(region));
-        self.set_region(region, new_region.clone());
+        let new_region = Arc::new(merge::with_next_epoch_version(region));
+        self.write_region_metadata(region, new_region.clone());
         info!(
             region = new_region.id.0,
             index = position.index.0,
@@ -49,7 +49,7 @@ impl ApplyBatch<'_> {
     }
 
     /// Applies RollbackMerge: the merge can never commit, so the source region serves requests again.
-    pub(super) fn rollback_merge(
+    pub(super) fn apply_rollback_merge(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
@@ -61,16 +61,16 @@ impl ApplyBatch<'_> {
 
         self.write_merge_state(region, MergeState { prepared: None, ..record });
 
-        let new_region = Arc::new(merge::with_next_version(region));
-        self.set_region(region, new_region.clone());
+        let new_region = Arc::new(merge::with_next_epoch_version(region));
+        self.write_region_metadata(region, new_region.clone());
         info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, "a merge is rolled back");
         Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::RolledBack }))
     }
 
     /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
-    pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
-        let new_region = Arc::new(merge::with_next_version(region));
-        self.set_region(region, new_region.clone());
+    pub(super) fn apply_abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
+        let new_region = Arc::new(merge::with_next_epoch_version(region));
+        self.write_region_metadata(region, new_region.clone());
         info!(
             region = new_region.id.0,
             index = position.index.0,
@@ -81,7 +81,7 @@ impl ApplyBatch<'_> {
     }
 
     /// Applies CommitMerge: the target takes over the source's range, and the source's local replica is destroyed.
-    pub(super) fn commit_merge(
+    pub(super) fn apply_commit_merge(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
@@ -90,7 +90,7 @@ impl ApplyBatch<'_> {
         let source = commit.source.ok_or_else(|| corrupt_entry_error(region, position, "a merge without a source"))?;
         let source = Region::try_from(source).map_err(|e| corrupt_entry_error(region, position, e))?;
         let prepare_position = Position { index: LogIndex(commit.index), term: Term(commit.term) };
-        self.check_source(region, position, &source, prepare_position)?;
+        self.check_merge_source_prepared(region, position, &source, prepare_position)?;
 
         let new_region = merge::merged_region(region, &source)
             .ok_or_else(|| corrupt_entry_error(region, position, "a merge with no neighbour"))?;
@@ -103,20 +103,20 @@ impl ApplyBatch<'_> {
 
         // The source's data stays where it is, and now belongs to the target. Only its metadata goes.
         let peer = source
-            .peer_on(self.store)
+            .peer_on(self.store_id)
             .ok_or_else(|| corrupt_entry_error(region, position, "the source was never here"))?;
         // The tombstone names the target, so that source replicas which missed the merge can learn of it.
         let merged = Some((new_region.id, new_region.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
-        self.ops.extend(tombstone_writes(source.id, tombstone));
+        self.pending_ops.extend(tombstone_ops(source.id, tombstone));
         // Forget the applier's copy of the source's metadata, and ignore apply tasks that still arrive for the source.
-        self.pending_regions.lock().remove(&source.id);
-        self.merged_sources.lock().insert(source.id);
+        self.pending_region_states.lock().remove(&source.id);
+        self.merged_away_regions.lock().insert(source.id);
 
         // Persist this entry's position. Heartbeats announce it, so that followers apply the merge from their own log.
         let record = self.read_merge_state(region)?;
         self.write_merge_state(region, MergeState { absorbed: position, ..record });
-        self.set_region(region, new_region.clone());
+        self.write_region_metadata(region, new_region.clone());
         info!(
             region = new_region.id.0,
             index = position.index.0,
@@ -128,7 +128,7 @@ impl ApplyBatch<'_> {
     }
 
     /// Checks that the source's local replica has applied its PrepareMerge entry and is unchanged since.
-    fn check_source(
+    fn check_merge_source_prepared(
         &mut self,
         region: &Region,
         position: Position,
@@ -139,13 +139,15 @@ impl ApplyBatch<'_> {
             corrupt_entry_error(region, position, format!("it takes over {}, {description}", source.id))
         };
 
-        let local_source = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| mismatch("which is not here"))?;
+        let local_source =
+            self.read_meta_record(keys::region_key(source.id))?.ok_or_else(|| mismatch("which is not here"))?;
         let local_source = keys::decode_region(&local_source).map_err(|e| mismatch(&e.to_string()))?;
         if local_source != *source {
             return Err(mismatch(&format!("which is of epoch {} here, not of {}", local_source.epoch, source.epoch)));
         }
 
-        let apply = self.read_meta(keys::apply_key(source.id))?.ok_or_else(|| mismatch("which has no apply state"))?;
+        let apply =
+            self.read_meta_record(keys::apply_key(source.id))?.ok_or_else(|| mismatch("which has no apply state"))?;
         let apply = keys::decode_apply(&apply).map_err(|e| mismatch(&e.to_string()))?;
         let prepared_merge = self.read_merge_state(source)?.prepared;
         let is_prepared_for_target = prepared_merge.is_some_and(|merge| {
@@ -159,7 +161,7 @@ impl ApplyBatch<'_> {
 
     /// Reads the region's persisted merge state. A region without that record has the default state.
     fn read_merge_state(&mut self, region: &Region) -> Result<MergeState, EngineError> {
-        let value = self.read_meta(keys::merges_key(region.id))?;
+        let value = self.read_meta_record(keys::merges_key(region.id))?;
         let record = value.map(|v| keys::decode_merges(&v)).transpose();
         Ok(record.map_err(|e| EngineError::Corrupt(e.to_string()))?.unwrap_or_default())
     }
@@ -167,14 +169,14 @@ impl ApplyBatch<'_> {
     fn write_merge_state(&mut self, region: &Region, record: MergeState) {
         let key = keys::merges_key(region.id);
         if record.is_empty() {
-            self.ops.push(WriteOp::Delete(Cf::Meta, key));
+            self.pending_ops.push(WriteOp::Delete(Cf::Meta, key));
         } else {
-            self.ops.push(WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record)));
+            self.pending_ops.push(WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record)));
         }
     }
 
     /// Reads a record of the `meta` column family, including the changes of this apply batch that are not written yet.
-    fn read_meta(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
+    fn read_meta_record(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
         self.read_value(&(Cf::Meta, key))
     }
 }

@@ -50,7 +50,7 @@ use crate::{
 
 pub use cost::is_heavy;
 pub(crate) use cost::{is_heavy_proposal, is_one_small_write};
-pub(crate) use destroy::{destroy_replica_ops, tombstone_writes};
+pub(crate) use destroy::{destroy_replica_ops, tombstone_ops};
 pub use router::{ApplyRouter, RoutedTasks};
 
 /// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
@@ -60,18 +60,18 @@ type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 /// Applies the committed entries of all regions of a store. Several threads may use it at once, for different regions.
 pub struct Applier {
     engine: Arc<dyn Engine>,
-    store: StoreId,
-    pending_regions: Mutex<PendingRegionStates>,
+    store_id: StoreId,
+    pending_region_states: Mutex<PendingRegionStates>,
     /// The engine snapshots taken for replica comparison that have not been collected for hashing yet.
     hash_tasks: Mutex<Vec<HashTask>>,
     /// The regions that were merged into a neighbour on this store. Apply tasks that still arrive for them are ignored.
     /// The set is never pruned, because it grows by only one id per merge.
-    merged_sources: Mutex<BTreeSet<RegionId>>,
-    planted_torn_apply: bool,
-    planted_stale_epoch: bool,
-    planted_split_unsynced: bool,
-    planted_early_checksum: bool,
-    planted_uncut_run: bool,
+    merged_away_regions: Mutex<BTreeSet<RegionId>>,
+    has_torn_apply_bug: bool,
+    has_stale_epoch_bug: bool,
+    has_unsynced_split_bug: bool,
+    has_early_checksum_bug: bool,
+    has_uncut_run_lock_bug: bool,
 }
 
 impl Applier {
@@ -79,15 +79,15 @@ impl Applier {
     pub fn new(engine: Arc<dyn Engine>, config: &crate::StoreConfig) -> Self {
         Applier {
             engine,
-            store: config.store,
-            pending_regions: Mutex::default(),
+            store_id: config.store,
+            pending_region_states: Mutex::default(),
             hash_tasks: Mutex::default(),
-            merged_sources: Mutex::default(),
-            planted_torn_apply: config.has_planted_bug(Planted::TornApply),
-            planted_stale_epoch: config.has_planted_bug(Planted::StaleEpoch),
-            planted_split_unsynced: config.has_planted_bug(Planted::SplitUnsynced),
-            planted_early_checksum: config.has_planted_bug(Planted::EarlyChecksum),
-            planted_uncut_run: config.has_planted_bug(Planted::UncutRun),
+            merged_away_regions: Mutex::default(),
+            has_torn_apply_bug: config.has_planted_bug(Planted::TornApply),
+            has_stale_epoch_bug: config.has_planted_bug(Planted::StaleEpoch),
+            has_unsynced_split_bug: config.has_planted_bug(Planted::SplitUnsynced),
+            has_early_checksum_bug: config.has_planted_bug(Planted::EarlyChecksum),
+            has_uncut_run_lock_bug: config.has_planted_bug(Planted::UncutRun),
         }
     }
 
@@ -95,12 +95,12 @@ impl Applier {
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut round = ApplyBatch::new(self);
         let results = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
-        let ops = round.ops;
+        let ops = round.pending_ops;
         let hash_tasks = round.hash_tasks;
 
         let mut batch = WriteBatch { ops };
         // A bug that only tests inject: metadata and data are written separately, so a crash can keep just one of them.
-        if self.planted_torn_apply {
+        if self.has_torn_apply_bug {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));
             let (state, data) = batch.ops.into_iter().partition(is_state);
             self.engine.write(WriteBatch { ops: state })?;
@@ -120,7 +120,7 @@ impl Applier {
         let needs_sync = |result: &ApplyResult| match result {
             ApplyResult::Destroyed(_) => true,
             ApplyResult::Entries { outcomes, .. } => {
-                !self.planted_split_unsynced && outcomes.iter().any(creates_replica)
+                !self.has_unsynced_split_bug && outcomes.iter().any(creates_replica)
             }
         };
         if results.iter().any(needs_sync) {
@@ -137,24 +137,25 @@ fn creates_replica(outcome: &EntryOutcome) -> bool {
 /// The state of one `Applier::run` call (an apply round), which collects its writes into one engine batch.
 struct ApplyBatch<'a> {
     engine: &'a dyn Engine,
-    store: StoreId,
-    pending_regions: &'a Mutex<PendingRegionStates>,
-    merged_sources: &'a Mutex<BTreeSet<RegionId>>,
-    planted_stale_epoch: bool,
-    planted_early_checksum: bool,
-    planted_uncut_run: bool,
-    /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
+    store_id: StoreId,
+    pending_region_states: &'a Mutex<PendingRegionStates>,
+    merged_away_regions: &'a Mutex<BTreeSet<RegionId>>,
+    has_stale_epoch_bug: bool,
+    has_early_checksum_bug: bool,
+    has_uncut_run_lock_bug: bool,
+    /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations
+    /// (`pending_ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
-    ops: Vec<WriteOp>,
-    /// The values written by the first `indexed_op_count` operations of `ops`, so that reads see writes that are not
-    /// in the engine yet. Each read first brings this map up to date.
+    pending_ops: Vec<WriteOp>,
+    /// The values written by the first `indexed_op_count` operations of `pending_ops`, so that reads see writes that
+    /// are not in the engine yet. Each read first brings this map up to date.
     pending_values: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// The key ranges that the range deletions in `ops[..indexed_op_count]` cover.
+    /// The key ranges that the range deletions in `pending_ops[..indexed_op_count]` cover.
     deleted_ranges: Vec<(Cf, Bytes, Bytes)>,
     indexed_op_count: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.
     consistency_check_ids: Vec<u64>,
-    ingest_files: Vec<(Cf, wire::Ingest)>,
+    files_to_ingest: Vec<(Cf, wire::Ingest)>,
     hash_tasks: Vec<HashTask>,
 }
 
@@ -169,19 +170,19 @@ impl<'a> ApplyBatch<'a> {
     fn new(applier: &'a Applier) -> Self {
         ApplyBatch {
             engine: &*applier.engine,
-            store: applier.store,
-            pending_regions: &applier.pending_regions,
-            merged_sources: &applier.merged_sources,
-            planted_stale_epoch: applier.planted_stale_epoch,
-            planted_early_checksum: applier.planted_early_checksum,
-            planted_uncut_run: applier.planted_uncut_run,
+            store_id: applier.store_id,
+            pending_region_states: &applier.pending_region_states,
+            merged_away_regions: &applier.merged_away_regions,
+            has_stale_epoch_bug: applier.has_stale_epoch_bug,
+            has_early_checksum_bug: applier.has_early_checksum_bug,
+            has_uncut_run_lock_bug: applier.has_uncut_run_lock_bug,
             base_snapshot: OnceLock::new(),
-            ops: Vec::new(),
+            pending_ops: Vec::new(),
             pending_values: HashMap::new(),
             deleted_ranges: Vec::new(),
             indexed_op_count: 0,
             consistency_check_ids: Vec::new(),
-            ingest_files: Vec::new(),
+            files_to_ingest: Vec::new(),
             hash_tasks: Vec::new(),
         }
     }
@@ -192,14 +193,14 @@ impl<'a> ApplyBatch<'a> {
         let entries = match task.work {
             ApplyWork::Entries(entries) => entries,
             ApplyWork::Destroy(tombstone) => {
-                self.pending_regions.lock().remove(&region.id);
-                self.ops.extend(destroy_replica_ops(&region, tombstone));
+                self.pending_region_states.lock().remove(&region.id);
+                self.pending_ops.extend(destroy_replica_ops(&region, tombstone));
                 return Ok(ApplyResult::Destroyed(region.id));
             }
         };
 
         // The region was merged away, and an apply state written now would outlive its tombstone.
-        if self.merged_sources.lock().contains(&region.id) {
+        if self.merged_away_regions.lock().contains(&region.id) {
             let last = entries.last().expect("a task has entries");
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
             return Ok(ApplyResult::Entries { region: region.id, position, outcomes: Vec::new() });
@@ -207,11 +208,11 @@ impl<'a> ApplyBatch<'a> {
 
         let mut outcomes = Vec::<EntryOutcome>::with_capacity(entries.len());
         for entry in &entries {
-            let first_op = self.ops.len();
+            let first_op = self.pending_ops.len();
             let outcome = self.apply_entry(&mut region, entry)?;
             // Two things cannot be part of the write batch, and must be done before the next entry: ingesting this
             // entry's SST files, and taking the engine snapshots for its consistency checks.
-            self.ingest(&region, outcomes.last().map(|previous| previous.position), first_op)?;
+            self.ingest_entry_files(&region, outcomes.last().map(|previous| previous.position), first_op)?;
             self.take_hash_snapshots(&region, outcome.position)?;
             outcomes.push(outcome);
         }
@@ -225,13 +226,13 @@ impl<'a> ApplyBatch<'a> {
     fn write_apply_state(&mut self, region: &Region, position: Position) {
         // The persisted commit index must not be ahead of the synced log. Applied entries are known to be synced.
         let state = ApplyState { applied: position, commit: position.index };
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
+        self.pending_ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
     }
 
     /// Writes the operations collected so far to the engine. The caller must already have added the matching update of
     /// the applied index.
-    fn flush(&mut self) -> Result<(), EngineError> {
-        self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
+    fn flush_to_engine(&mut self) -> Result<(), EngineError> {
+        self.engine.write(WriteBatch { ops: std::mem::take(&mut self.pending_ops) })?;
         // Later reads must see what was just written, so drop the cached state.
         self.base_snapshot = Default::default();
         self.pending_values.clear();
@@ -243,7 +244,7 @@ impl<'a> ApplyBatch<'a> {
     /// Returns the region's latest metadata. That is `region`, which came with the apply task, unless the applier has
     /// changed the region since.
     fn latest_region(&mut self, region: Arc<Region>) -> Arc<Region> {
-        let mut pending_regions = self.pending_regions.lock();
+        let mut pending_regions = self.pending_region_states.lock();
         match pending_regions.get(&region.id) {
             Some(pending) if pending.epoch > region.epoch => pending.clone(),
             Some(_) => {
@@ -259,7 +260,7 @@ impl<'a> ApplyBatch<'a> {
     /// changes the region, `region` is replaced by the new metadata.
     fn apply_entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
         debug_assert!(
-            self.ingest_files.is_empty() && self.consistency_check_ids.is_empty(),
+            self.files_to_ingest.is_empty() && self.consistency_check_ids.is_empty(),
             "the previous entry is finished"
         );
         let position = Position { index: LogIndex(entry.index), term: Term(entry.term) };
@@ -323,10 +324,10 @@ impl<'a> ApplyBatch<'a> {
         proposal: &wire::Proposal,
     ) -> Result<(), RegionError> {
         self.check_term_and_epoch(region, position, proposal.epoch, proposal.term)?;
-        if self.planted_stale_epoch {
+        if self.has_stale_epoch_bug {
             return Ok(());
         }
-        check_keys(region, &proposal.ops)
+        check_keys_in_region(region, &proposal.ops)
     }
 
     /// Checks that an entry is applied in the term and the epoch in which it was proposed.
@@ -340,7 +341,7 @@ impl<'a> ApplyBatch<'a> {
         if term != position.term.0 {
             return Err(RegionError::stale_command());
         }
-        if epoch.map(Epoch::from) != Some(region.epoch) && !self.planted_stale_epoch {
+        if epoch.map(Epoch::from) != Some(region.epoch) && !self.has_stale_epoch_bug {
             return Err(RegionError::epoch_mismatch(&[region]));
         }
         Ok(())
@@ -350,27 +351,35 @@ impl<'a> ApplyBatch<'a> {
     /// and handled after the entry. A run is one record that stands for the locks of many keys.
     fn apply_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
         match op.kind {
-            Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(column_family(put.cf)?, put.key, put.value)),
-            Some(Kind::Delete(delete)) => self.ops.push(WriteOp::Delete(column_family(delete.cf)?, delete.key)),
+            Some(Kind::Put(put)) => {
+                self.pending_ops.push(WriteOp::Put(decode_column_family(put.cf)?, put.key, put.value))
+            }
+            Some(Kind::Delete(delete)) => {
+                self.pending_ops.push(WriteOp::Delete(decode_column_family(delete.cf)?, delete.key))
+            }
             Some(Kind::DeleteRange(range)) => {
                 // A run that crosses an end of the range must lose only its locks inside the range.
                 if range.cf() == Cf::Lock {
                     let bounds = [&range.start_key, &range.end_key].into_iter().filter(|key| !key.is_empty());
-                    self.cut_runs(&Vec::from_iter(bounds.cloned()))?;
+                    self.split_run_locks_at(&Vec::from_iter(bounds.cloned()))?;
                 }
-                self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
+                self.pending_ops.push(WriteOp::DeleteRange(
+                    decode_column_family(range.cf)?,
+                    range.start_key,
+                    range.end_key,
+                ));
             }
-            Some(Kind::Move(op)) => self.apply_move(op)?,
-            Some(Kind::Ingest(ingest)) => self.ingest_files.push((column_family(ingest.cf)?, ingest)),
+            Some(Kind::Move(op)) => self.apply_move_value(op)?,
+            Some(Kind::Ingest(ingest)) => self.files_to_ingest.push((decode_column_family(ingest.cf)?, ingest)),
             // Turns locks of a run into ordinary records.
             Some(Kind::Unpack(unpack)) => {
-                if let Some(run) = self.read_run(&unpack.key)? {
-                    self.ops.extend(run.unpack(&unpack));
+                if let Some(run) = self.read_run_lock(&unpack.key)? {
+                    self.pending_ops.extend(run.unpack(&unpack));
                 }
             }
             Some(Kind::DissolveRun(op)) => {
-                if let Some(run) = self.read_run(&op.key)? {
-                    self.ops.extend(run.dissolve(&op.omitted_keys));
+                if let Some(run) = self.read_run_lock(&op.key)? {
+                    self.pending_ops.extend(run.dissolve(&op.omitted_keys));
                 }
             }
             Some(Kind::Mark(mark)) => self.consistency_check_ids.push(mark.id),
@@ -380,9 +389,9 @@ impl<'a> ApplyBatch<'a> {
     }
 
     /// Moves a value to another key, and replaces its first bytes by a prefix.
-    fn apply_move(&mut self, op: wire::Move) -> Result<(), EngineError> {
-        let from = (column_family(op.from_cf)?, op.from_key);
-        let to_cf = column_family(op.to_cf)?;
+    fn apply_move_value(&mut self, op: wire::Move) -> Result<(), EngineError> {
+        let from = (decode_column_family(op.from_cf)?, op.from_key);
+        let to_cf = decode_column_family(op.to_cf)?;
         let value = self.read_value(&from)?;
         let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
 
@@ -394,8 +403,8 @@ impl<'a> ApplyBatch<'a> {
         new_value.put_slice(rest);
 
         let (from_cf, from_key) = from;
-        self.ops.push(WriteOp::Delete(from_cf, from_key));
-        self.ops.push(WriteOp::Put(to_cf, op.to_key, new_value.freeze()));
+        self.pending_ops.push(WriteOp::Delete(from_cf, from_key));
+        self.pending_ops.push(WriteOp::Put(to_cf, op.to_key, new_value.freeze()));
         Ok(())
     }
 
@@ -411,10 +420,10 @@ impl<'a> ApplyBatch<'a> {
         self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
-    /// Brings `pending_values` and `deleted_ranges` up to date with `ops`. Only reads call it, so a batch without
-    /// reads pays nothing.
+    /// Brings `pending_values` and `deleted_ranges` up to date with `pending_ops`. Only reads call it, so a batch
+    /// without reads pays nothing.
     fn update_pending_write_index(&mut self) {
-        for op in &self.ops[self.indexed_op_count..] {
+        for op in &self.pending_ops[self.indexed_op_count..] {
             match op {
                 WriteOp::Put(cf, key, value) => {
                     self.pending_values.insert((*cf, key.clone()), Some(value.clone()));
@@ -435,7 +444,7 @@ impl<'a> ApplyBatch<'a> {
             }
         }
 
-        self.indexed_op_count = self.ops.len();
+        self.indexed_op_count = self.pending_ops.len();
     }
 
     /// Returns whether a range deletion in the current apply batch covers the key.
@@ -447,12 +456,12 @@ impl<'a> ApplyBatch<'a> {
 }
 
 /// Decodes the column family of an operation.
-fn column_family(number: i32) -> Result<Cf, EngineError> {
+fn decode_column_family(number: i32) -> Result<Cf, EngineError> {
     Cf::try_from(number).map_err(|_| EngineError::Corrupt(format!("column family {number} is not known")))
 }
 
 /// Checks that all operations stay inside the region's range and do not touch the store's metadata.
-pub(crate) fn check_keys(region: &Region, ops: &[wire::Op]) -> Result<(), RegionError> {
+pub(crate) fn check_keys_in_region(region: &Region, ops: &[wire::Op]) -> Result<(), RegionError> {
     let check_key = |cf: i32, key: &[u8]| {
         let is_user_cf = cf == Cf::Data as i32 || cf == Cf::Lock as i32;
         if !is_user_cf || !region.range.contains(key) {

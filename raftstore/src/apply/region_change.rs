@@ -41,10 +41,10 @@ impl ApplyBatch<'_> {
 
         match kind {
             Kind::Split(split) => self.apply_split(region, position, split),
-            Kind::PrepareMerge(prepare) => self.prepare_merge(region, position, prepare),
-            Kind::CommitMerge(commit) => self.commit_merge(region, position, commit),
-            Kind::AbandonMerge(_) => Ok(self.abandon_merge(region, position)),
-            Kind::RollbackMerge(_) => self.rollback_merge(region, position),
+            Kind::PrepareMerge(prepare) => self.apply_prepare_merge(region, position, prepare),
+            Kind::CommitMerge(commit) => self.apply_commit_merge(region, position, commit),
+            Kind::AbandonMerge(_) => Ok(self.apply_abandon_merge(region, position)),
+            Kind::RollbackMerge(_) => self.apply_rollback_merge(region, position),
         }
     }
 
@@ -55,7 +55,7 @@ impl ApplyBatch<'_> {
         position: Position,
         split: wire::Split,
     ) -> Result<RegionChangeResult, EngineError> {
-        let planned = match split::plan(region, &split::from_wire(split)) {
+        let planned = match split::regions_after_split(region, &split::from_wire(split)) {
             Ok(planned) => planned,
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
         };
@@ -70,7 +70,7 @@ impl ApplyBatch<'_> {
         );
 
         // A run (one record for the locks of many keys) must lie in one region, so cut the runs at the split keys.
-        self.cut_runs(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
+        self.split_run_locks_at(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
         let mut created_region_ids = Vec::new();
         for new in &regions[1..] {
             if self.create_split_replica(new, position)? {
@@ -78,7 +78,7 @@ impl ApplyBatch<'_> {
             }
         }
 
-        self.set_region(region, regions[0].clone());
+        self.write_region_metadata(region, regions[0].clone());
         info!(region = region.id.0, index = position.index.0, new = ?regions[1..].iter().map(|r| r.id.0).collect::<Vec<_>>(), "split");
         Ok(Ok(RegionChange::Split { regions, born: created_region_ids }))
     }
@@ -87,20 +87,20 @@ impl ApplyBatch<'_> {
     /// it did so. If this store is not a member of the new region or has a tombstone for it, it deletes that region's
     /// data instead.
     fn create_split_replica(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
-        let peer = new.peer_on(self.store);
+        let peer = new.peer_on(self.store_id);
         let snapshot = self.base_snapshot.get_or_init(|| self.engine.snapshot());
         if snapshot.get(Cf::Meta, &keys::region_key(new.id))?.is_some() {
             return Err(corrupt_entry_error(new, position, "it is split off here and exists already"));
         }
 
         if peer.is_none() || snapshot.get(Cf::Meta, &keys::tombstone_key(new.id))?.is_some() {
-            self.ops.extend(clear_range_ops(new));
+            self.pending_ops.extend(clear_range_ops(new));
             return Ok(false);
         }
 
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new.id), keys::encode_region(new)));
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(new.id), keys::encode_apply(apply)));
+        self.pending_ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new.id), keys::encode_region(new)));
+        self.pending_ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(new.id), keys::encode_apply(apply)));
         Ok(true)
     }
 
@@ -123,8 +123,8 @@ impl ApplyBatch<'_> {
         let peers = context.peers.into_iter().map(Peer::try_from).collect::<Result<Vec<_>, _>>();
         let peers = peers.map_err(|e| corrupt_entry_error(region, position, e))?;
 
-        let new_region = Arc::new(membership::with_peers(region, peers));
-        self.set_region(region, new_region.clone());
+        let new_region = Arc::new(membership::region_with_peers(region, peers));
+        self.write_region_metadata(region, new_region.clone());
         info!(
             region = new_region.id.0,
             index = position.index.0,
@@ -136,11 +136,15 @@ impl ApplyBatch<'_> {
     }
 
     /// Replaces the region's metadata by `new_region`, both on disk and for later entries.
-    pub(super) fn set_region(&mut self, region: &mut Arc<Region>, new_region: Arc<Region>) {
+    pub(super) fn write_region_metadata(&mut self, region: &mut Arc<Region>, new_region: Arc<Region>) {
         debug_assert!(new_region.epoch > region.epoch, "every change of a region raises its epoch");
 
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new_region.id), keys::encode_region(&new_region)));
-        self.pending_regions.lock().insert(new_region.id, new_region.clone());
+        self.pending_ops.push(WriteOp::Put(
+            Cf::Meta,
+            keys::region_key(new_region.id),
+            keys::encode_region(&new_region),
+        ));
+        self.pending_region_states.lock().insert(new_region.id, new_region.clone());
         *region = new_region;
     }
 }

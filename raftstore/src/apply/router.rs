@@ -42,7 +42,7 @@ pub struct RoutedTasks {
 
 #[derive(Default)]
 struct RegionBacklog {
-    background_tasks: usize,
+    background_task_count: usize,
     waiting_tasks: Vec<ApplyTask>,
 }
 
@@ -50,16 +50,16 @@ struct RegionBacklog {
 #[derive(Default)]
 pub struct ApplyRouter {
     /// The region and the bytes of each unfinished background task, the oldest first.
-    background: VecDeque<(RegionId, usize)>,
-    regions: BTreeMap<RegionId, RegionBacklog>,
+    background_task_sizes: VecDeque<(RegionId, usize)>,
+    backlogs_by_region: BTreeMap<RegionId, RegionBacklog>,
     backlog_bytes: usize,
-    planted_out_of_order: bool,
+    has_out_of_order_bug: bool,
 }
 
 impl ApplyRouter {
     /// A router without tasks.
     pub fn new(config: &StoreConfig) -> Self {
-        ApplyRouter { planted_out_of_order: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
+        ApplyRouter { has_out_of_order_bug: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
     }
 
     /// Takes tasks in the order in which the store has issued them. `is_heavy` must be true for a split and false for
@@ -68,7 +68,7 @@ impl ApplyRouter {
         let is_light =
             |task: &ApplyTask| matches!(&task.work, ApplyWork::Entries(entries) if !entries.iter().any(&is_heavy));
         // The common case: all tasks are light, and none has to wait.
-        if tasks.iter().all(|task| !self.regions.contains_key(&task.region.id) && is_light(task)) {
+        if tasks.iter().all(|task| !self.backlogs_by_region.contains_key(&task.region.id) && is_light(task)) {
             return RoutedTasks { inline: tasks, background: Vec::new() };
         }
 
@@ -76,16 +76,16 @@ impl ApplyRouter {
         for task in tasks {
             // A task without entries destroys a replica, which needs an engine sync.
             let ApplyWork::Entries(entries) = &task.work else {
-                self.route_heavy(task, &mut routed);
+                self.route_to_apply_thread(task, &mut routed);
                 continue;
             };
             // Each heavy entry forms a chunk of its own.
             for entries in entries.chunk_by(|first, second| !is_heavy(first) && !is_heavy(second)) {
                 let part = ApplyTask { region: task.region.clone(), work: ApplyWork::Entries(entries.to_vec()) };
                 if is_heavy(&entries[0]) {
-                    self.route_heavy(part, &mut routed);
+                    self.route_to_apply_thread(part, &mut routed);
                 } else if let Some(backlog) =
-                    self.regions.get_mut(&part.region.id).filter(|_| !self.planted_out_of_order)
+                    self.backlogs_by_region.get_mut(&part.region.id).filter(|_| !self.has_out_of_order_bug)
                 {
                     self.backlog_bytes += task_bytes(&part);
                     backlog.waiting_tasks.push(part);
@@ -98,13 +98,13 @@ impl ApplyRouter {
     }
 
     /// Queues a slow task for the background apply thread, behind the region's tasks that were waiting.
-    fn route_heavy(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
+    fn route_to_apply_thread(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
         self.backlog_bytes += task_bytes(&task);
-        let backlog = self.regions.entry(task.region.id).or_default();
+        let backlog = self.backlogs_by_region.entry(task.region.id).or_default();
         // The region's waiting light entries come earlier in its log, so they go first.
         for task in backlog.waiting_tasks.drain(..).chain([task]) {
-            backlog.background_tasks += 1;
-            self.background.push_back((task.region.id, task_bytes(&task)));
+            backlog.background_task_count += 1;
+            self.background_task_sizes.push_back((task.region.id, task_bytes(&task)));
             routed.background.push(task);
         }
     }
@@ -112,18 +112,18 @@ impl ApplyRouter {
     /// Records that the oldest background task is applied. The tasks that have waited for it go back to the front of
     /// `unrouted_tasks`. Panics if there is no background task.
     pub fn finish_oldest(&mut self, unrouted_tasks: &mut Vec<ApplyTask>) {
-        let (region, bytes) = self.background.pop_front().expect("a result has a task");
+        let (region, bytes) = self.background_task_sizes.pop_front().expect("a result has a task");
         self.backlog_bytes -= bytes;
 
-        let backlog = self.regions.get_mut(&region).expect("a region with a task has a backlog");
-        backlog.background_tasks -= 1;
+        let backlog = self.backlogs_by_region.get_mut(&region).expect("a region with a task has a backlog");
+        backlog.background_task_count -= 1;
         // The region has left the apply thread, so its waiting tasks can be routed again, ahead of newer ones.
-        if backlog.background_tasks == 0 {
+        if backlog.background_task_count == 0 {
             self.backlog_bytes -= backlog.waiting_tasks.iter().map(task_bytes).sum::<usize>();
             unrouted_tasks.splice(..0, backlog.waiting_tasks.drain(..));
-            self.regions.remove(&region);
+            self.backlogs_by_region.remove(&region);
             debug_assert!(
-                !self.is_idle() || (self.regions.is_empty() && self.backlog_bytes == 0),
+                !self.is_idle() || (self.backlogs_by_region.is_empty() && self.backlog_bytes == 0),
                 "no entry waits for an idle apply thread"
             );
         }
@@ -131,13 +131,13 @@ impl ApplyRouter {
 
     /// Returns whether no background task is unfinished.
     pub fn is_idle(&self) -> bool {
-        self.background.is_empty()
+        self.background_task_sizes.is_empty()
     }
 
     /// Returns whether the store must wait for the apply thread before it takes more events. Nothing else limits a
     /// follower's backlog, because it acknowledges entries before it applies them.
     pub fn is_full(&self) -> bool {
-        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background.len() > MAX_BACKLOG_TASKS
+        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background_task_sizes.len() > MAX_BACKLOG_TASKS
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
         for _ in 0..5 {
             router.finish_oldest(&mut Vec::new());
         }
-        assert!(router.is_idle() && router.regions.is_empty() && router.backlog_bytes == 0);
+        assert!(router.is_idle() && router.backlogs_by_region.is_empty() && router.backlog_bytes == 0);
     }
 
     #[test]

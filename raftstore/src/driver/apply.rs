@@ -19,9 +19,9 @@ use crate::{
 /// What both threads need to apply tasks.
 struct ApplyContext {
     applier: Applier,
-    handle: StoreHandle,
+    store_handle: StoreHandle,
     clock: Arc<dyn MonotonicClock>,
-    hasher: hasher::Queue,
+    hash_queue: hasher::HashTaskQueue,
 }
 
 impl ApplyContext {
@@ -31,35 +31,35 @@ impl ApplyContext {
         let results = self.applier.run(tasks).map_err(|error| {
             // Record that the damage keeps this store from applying its log, and does not just fail some reads.
             if matches!(error, EngineError::Corrupt(_)) {
-                self.handle.damage().block_apply();
+                self.store_handle.damage().mark_apply_blocked();
             }
             format!("applying failed: {error}")
         })?;
 
-        let counters = self.handle.counters();
+        let counters = self.store_handle.metrics_without_refresh();
         counters.apply_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
         for result in &results {
             if let ApplyResult::Entries { region, outcomes, .. } = result {
-                counters.count_applied(*region, outcomes.len());
+                counters.count_applied_entries(*region, outcomes.len());
             }
         }
 
         // A consistency check entry leaves an engine snapshot, which is hashed in the background to compare replicas.
         for hash_task in self.applier.take_marked() {
-            self.hasher.push(hash_task);
+            self.hash_queue.push(hash_task);
         }
         Ok(Event::Applied(results))
     }
 
     /// Runs the apply thread, until a task fails or a channel is closed.
-    fn run_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
+    fn run_apply_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
         become_bulk_thread();
         for task in tasks {
             let result = catch_panic(|| self.apply(vec![task]));
             let has_failed = result.is_err();
             let is_closed = results.send(result).is_err();
             // The empty event makes the store take a turn, which collects the result.
-            self.handle.complete(Event::Applied(Vec::new()));
+            self.store_handle.complete(Event::Applied(Vec::new()));
             if has_failed || is_closed {
                 return;
             }
@@ -84,8 +84,8 @@ pub(super) struct ApplyDriver {
     context: Arc<ApplyContext>,
     router: ApplyRouter,
     /// The thread's queue, which `router` bounds.
-    tasks: Sender<ApplyTask>,
-    results: Receiver<Result<Event, String>>,
+    task_sender: Sender<ApplyTask>,
+    result_receiver: Receiver<Result<Event, String>>,
     // This field must be declared after the channels, so that they are closed before the thread is joined.
     _thread: JoinGuard,
 }
@@ -95,17 +95,24 @@ impl ApplyDriver {
         drivers: &Drivers,
         config: &StoreConfig,
         handle: StoreHandle,
-        hasher: hasher::Queue,
+        hasher: hasher::HashTaskQueue,
     ) -> std::io::Result<ApplyDriver> {
         let applier = Applier::new(drivers.engine.clone(), config);
-        let context = Arc::new(ApplyContext { applier, handle, clock: drivers.clock.clone(), hasher });
+        let context =
+            Arc::new(ApplyContext { applier, store_handle: handle, clock: drivers.clock.clone(), hash_queue: hasher });
         let (tasks, task_receiver) = mpsc::channel();
         let (result_sender, results) = mpsc::channel();
 
         let thread_context = context.clone();
-        let run = move || thread_context.run_thread(&task_receiver, &result_sender);
+        let run = move || thread_context.run_apply_thread(&task_receiver, &result_sender);
         let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;
-        Ok(ApplyDriver { context, router: ApplyRouter::new(config), tasks, results, _thread: JoinGuard(Some(thread)) })
+        Ok(ApplyDriver {
+            context,
+            router: ApplyRouter::new(config),
+            task_sender: tasks,
+            result_receiver: results,
+            _thread: JoinGuard(Some(thread)),
+        })
     }
 
     /// Applies the light tasks and starts the heavy ones. The store must get the returned events before those of the
@@ -116,13 +123,13 @@ impl ApplyDriver {
         let events = if routed.inline.is_empty() { Vec::new() } else { vec![self.context.apply(routed.inline)?] };
         for task in routed.background {
             // If the thread has ended, its error is among the results.
-            let _ = self.tasks.send(task);
+            let _ = self.task_sender.send(task);
         }
         Ok(events)
     }
 
     /// Returns whether `collect_results` may block.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_backlog_full(&self) -> bool {
         self.router.is_full()
     }
 
@@ -134,7 +141,11 @@ impl ApplyDriver {
         unrouted_tasks: &mut Vec<ApplyTask>,
     ) -> Result<(), String> {
         while !self.router.is_idle() {
-            let result = if self.is_full() { self.results.recv().ok() } else { self.results.try_recv().ok() };
+            let result = if self.is_backlog_full() {
+                self.result_receiver.recv().ok()
+            } else {
+                self.result_receiver.try_recv().ok()
+            };
             let Some(result) = result else { break };
             events.push(result?);
             self.router.finish_oldest(unrouted_tasks);

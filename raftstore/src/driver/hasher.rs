@@ -14,24 +14,24 @@ use crate::{
 /// Owns the hashing thread. Dropping it ends the thread after its pending work.
 pub(super) struct HashWorker {
     thread: Option<JoinHandle<()>>,
-    queue: Option<Queue>,
+    queue: Option<HashTaskQueue>,
 }
 
 /// The sending side of the hashing thread's bounded queue.
 #[derive(Clone)]
-pub(super) struct Queue {
+pub(super) struct HashTaskQueue {
     sender: SyncSender<HashTask>,
-    handle: StoreHandle,
+    store_handle: StoreHandle,
 }
 
-impl Queue {
+impl HashTaskQueue {
     pub(super) fn push(&self, task: HashTask) {
         match self.sender.try_send(task) {
             Ok(()) => {}
             Err(TrySendError::Full(task)) => {
-                self.handle.keep_verified(task.refuse("the store hashes other regions: ask again later"));
+                self.store_handle.keep_verified(task.refuse("the store hashes other regions: ask again later"));
             }
-            Err(TrySendError::Disconnected(task)) => self.handle.keep_verified(task.refuse("the store stops")),
+            Err(TrySendError::Disconnected(task)) => self.store_handle.keep_verified(task.refuse("the store stops")),
         }
     }
 }
@@ -48,10 +48,10 @@ impl HashWorker {
             }
         };
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
-        Ok(HashWorker { thread: Some(thread), queue: Some(Queue { sender, handle }) })
+        Ok(HashWorker { thread: Some(thread), queue: Some(HashTaskQueue { sender, store_handle: handle }) })
     }
 
-    pub(super) fn queue(&self) -> Queue {
+    pub(super) fn queue(&self) -> HashTaskQueue {
         self.queue.clone().expect("present until dropped")
     }
 }

@@ -36,7 +36,7 @@ enum MaintenanceCommand {
 
 impl MaintenanceTrigger {
     /// Requests a sync and purge. The channel is never full, because the store requests only one at a time.
-    pub(super) fn request_sync(&self) {
+    pub(super) fn request_engine_sync(&self) {
         if self.0.try_send(MaintenanceCommand::SyncAndPurge).is_err() {
             debug!("the upkeep thread has ended");
         }
@@ -68,7 +68,7 @@ impl MaintenanceThread {
                 // The debt says how far compactions lag behind the writes, from 0 to 100.
                 let debt =
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
-                handle.counters().compaction_debt.set(debt.into());
+                handle.metrics_without_refresh().compaction_debt.set(debt.into());
 
                 checks += 1;
                 // A compaction needs space before it frees any.

@@ -51,16 +51,17 @@ use crate::{
 
 pub use time_slice::become_bulk_thread;
 pub(crate) use time_slice::try_on_bulk_thread;
-use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_time_slice};
+use time_slice::{DEFAULT_TIME_SLICE_NS, SHORT_TIME_SLICE_NS, set_time_slice};
 
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const TARGET_MESSAGE_BATCH_BYTES: usize = 4 << 20;
 
 /// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
-/// longer than this, for example in a write stall, workers stop doing so for `SLOW_TURN_BACKOFF`.
-const SLOW_TURN_THRESHOLD: Duration = Duration::from_millis(20);
-/// How long worker threads leave all events to the store loop, after one of them has exceeded `SLOW_TURN_THRESHOLD`.
-const SLOW_TURN_BACKOFF: Duration = Duration::from_secs(1);
+/// longer than this, for example in a write stall, workers stop doing so for `SLOW_INLINE_POLL_BACKOFF`.
+const SLOW_INLINE_POLL_THRESHOLD: Duration = Duration::from_millis(20);
+/// How long worker threads leave all events to the store loop, after one of them has exceeded
+/// `SLOW_INLINE_POLL_THRESHOLD`.
+const SLOW_INLINE_POLL_BACKOFF: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
@@ -71,14 +72,14 @@ thread_local! {
 ///
 /// The thread must mostly wait, have ordinary priority, and hold no lock while it calls a store.
 pub fn become_worker() {
-    set_time_slice(SHORT_SLICE_NS);
+    set_time_slice(SHORT_TIME_SLICE_NS);
     IS_WORKER.set(true);
 }
 
 /// Stops the calling thread from processing a store's events, which [`become_worker`] allowed. Call it before long
 /// CPU-bound work. The kernel may preempt such a thread for a long time, and that would stall the store.
 pub fn cease_to_be_worker() {
-    set_time_slice(DEFAULT_SLICE_NS);
+    set_time_slice(DEFAULT_TIME_SLICE_NS);
     IS_WORKER.set(false);
 }
 
@@ -101,11 +102,11 @@ pub struct Drivers {
 
 /// A running store. Dropping it stops its threads.
 pub struct RunningStore {
-    stopping: Arc<AtomicBool>,
-    store_loop: Option<JoinHandle<()>>,
-    maintenance: Option<maintenance::MaintenanceThread>,
-    snapshots: Option<snapshots::SnapshotWorkers>,
-    hasher: Option<hasher::HashWorker>,
+    stop_requested: Arc<AtomicBool>,
+    store_loop_thread: Option<JoinHandle<()>>,
+    maintenance_thread: Option<maintenance::MaintenanceThread>,
+    snapshot_workers: Option<snapshots::SnapshotWorkers>,
+    hash_worker: Option<hasher::HashWorker>,
 }
 
 impl RunningStore {
@@ -119,18 +120,18 @@ impl RunningStore {
         let failed = drivers.failed.clone();
         let store = handle.store().0;
         let store_loop = StoreLoop {
-            applier: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue())?,
+            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue())?,
             core,
             handle: handle.clone(),
-            log: drivers.log,
+            log_engine: drivers.log,
             transport: drivers.transport,
             clock: drivers.clock,
-            maintenance: maintenance.trigger(),
-            snapshots: snapshots.queues(),
-            stopping: stopping.clone(),
-            writes: Vec::new(),
-            apply_tasks: Vec::new(),
-            workers: WorkerTurnState::default(),
+            maintenance_trigger: maintenance.trigger(),
+            snapshot_queues: snapshots.queues(),
+            stop_requested: stopping.clone(),
+            queued_log_writes: Vec::new(),
+            deferred_apply_tasks: Vec::new(),
+            inline_poll: InlinePollState::default(),
         };
 
         // `shared` holds the loop's state while its thread is parked, so that worker threads can borrow it.
@@ -138,9 +139,9 @@ impl RunningStore {
         let thread_shared = shared.clone();
         let is_stopping = stopping.clone();
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
-            set_time_slice(SHORT_SLICE_NS);
+            set_time_slice(SHORT_TIME_SLICE_NS);
             let mut held_loop = None;
-            if let Err(reason) = catch_panic(|| run(&thread_shared, &mut held_loop, &is_stopping)) {
+            if let Err(reason) = catch_panic(|| run_store_loop(&thread_shared, &mut held_loop, &is_stopping)) {
                 error!(store, reason, "the store stops");
                 failed(reason);
             }
@@ -149,34 +150,34 @@ impl RunningStore {
         // A worker handles its event itself if the store loop sleeps. Otherwise, or if work remains, it wakes the loop.
         let loop_thread = thread.thread().clone();
         handle.set_waker(move || {
-            let is_handled = IS_WORKER.get() && try_turn_on_worker(&shared);
+            let is_handled = IS_WORKER.get() && try_poll_store_inline(&shared);
             if !is_handled {
                 loop_thread.unpark();
             }
         });
 
         Ok(RunningStore {
-            stopping,
-            store_loop: Some(thread),
-            maintenance: Some(maintenance),
-            snapshots: Some(snapshots),
-            hasher: Some(hasher),
+            stop_requested: stopping,
+            store_loop_thread: Some(thread),
+            maintenance_thread: Some(maintenance),
+            snapshot_workers: Some(snapshots),
+            hash_worker: Some(hasher),
         })
     }
 
     /// Stops the threads. Pending requests fail with an unknown outcome.
     pub fn stop(&mut self) {
-        self.stopping.store(true, Ordering::Release);
-        if let Some(thread) = self.store_loop.take() {
+        self.stop_requested.store(true, Ordering::Release);
+        if let Some(thread) = self.store_loop_thread.take() {
             thread.thread().unpark();
             // Ignore a panic: the store loop has already reported it.
             let _ = thread.join();
         }
 
         // These threads serve the store loop, so they end after it. Maintenance is last, because it syncs the engine.
-        drop(self.snapshots.take());
-        drop(self.hasher.take());
-        drop(self.maintenance.take());
+        drop(self.snapshot_workers.take());
+        drop(self.hash_worker.take());
+        drop(self.maintenance_thread.take());
     }
 }
 
@@ -198,14 +199,14 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String>
 
 /// Processes the store's events on the calling worker thread, if the store loop sleeps and no other worker does so.
 /// Returns whether no work remains.
-fn try_turn_on_worker(shared: &Mutex<Option<StoreLoop>>) -> bool {
+fn try_poll_store_inline(shared: &Mutex<Option<StoreLoop>>) -> bool {
     let Some(mut sleeping_loop) = shared.try_lock() else { return false };
-    sleeping_loop.as_mut().is_some_and(StoreLoop::turn_on_worker)
+    sleeping_loop.as_mut().is_some_and(StoreLoop::poll_inline)
 }
 
 /// Runs the store's event loop on its dedicated thread. Before the thread sleeps, it puts the `StoreLoop` into
 /// `shared`, so that worker threads can process events meanwhile. At all other times `shared` is empty.
-fn run(
+fn run_store_loop(
     shared: &Mutex<Option<StoreLoop>>,
     held_loop: &mut Option<StoreLoop>,
     stopping: &AtomicBool,
@@ -217,7 +218,7 @@ fn run(
         // Take the state back from the worker threads. A failure that one of them has hit ends the store here.
         *held_loop = shared.lock().take();
         let Some(store_loop) = held_loop else { return Ok(()) };
-        if let Some(reason) = store_loop.workers.failure.take() {
+        if let Some(reason) = store_loop.inline_poll.fatal_error.take() {
             return Err(reason);
         }
 
@@ -234,10 +235,14 @@ fn run(
                 store_loop.run_until_idle(completed)?;
             } else if !store_loop.is_idle() {
                 // A worker or an earlier iteration has left disk work behind.
-                let completed = if store_loop.writes.is_empty() { store_loop.apply()? } else { Vec::new() };
+                let completed = if store_loop.queued_log_writes.is_empty() {
+                    store_loop.apply_deferred_tasks()?
+                } else {
+                    Vec::new()
+                };
                 store_loop.run_until_idle(completed)?;
             } else {
-                store_loop.workers.loop_wakes_at = Some(next_turn);
+                store_loop.inline_poll.loop_wakes_at = Some(next_turn);
                 break next_turn.since(now);
             }
         };
@@ -250,70 +255,74 @@ fn run(
 
 /// The state that worker threads need to process the store's events while the store loop's thread is parked.
 #[derive(Default)]
-struct WorkerTurnState {
+struct InlinePollState {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
-    /// `SLOW_TURN_THRESHOLD`.
+    /// `SLOW_INLINE_POLL_THRESHOLD`.
     backoff_until: Option<Instant>,
-    failure: Option<String>,
+    fatal_error: Option<String>,
 }
 
 /// The store's state machine, together with the engines and transport that execute its effects.
 struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
-    applier: apply::ApplyDriver,
-    log: Arc<dyn LogEngine>,
+    apply_driver: apply::ApplyDriver,
+    log_engine: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn MonotonicClock>,
-    maintenance: maintenance::MaintenanceTrigger,
-    snapshots: snapshots::Queues,
-    stopping: Arc<AtomicBool>,
+    maintenance_trigger: maintenance::MaintenanceTrigger,
+    snapshot_queues: snapshots::SnapshotTaskQueues,
+    stop_requested: Arc<AtomicBool>,
     /// The log writes that have not started yet, in order.
-    writes: Vec<LogWrite>,
+    queued_log_writes: Vec<LogWrite>,
     /// The apply tasks deferred to the next loop iteration, in order.
-    apply_tasks: Vec<ApplyTask>,
-    workers: WorkerTurnState,
+    deferred_apply_tasks: Vec<ApplyTask>,
+    inline_poll: InlinePollState,
 }
 
 impl StoreLoop {
     fn is_idle(&self) -> bool {
-        self.writes.is_empty() && self.apply_tasks.is_empty() && self.workers.failure.is_none()
+        self.queued_log_writes.is_empty()
+            && self.deferred_apply_tasks.is_empty()
+            && self.inline_poll.fatal_error.is_none()
     }
 
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
     /// Returns `false` if work remains, so that the caller must wake that thread.
-    fn turn_on_worker(&mut self) -> bool {
+    fn poll_inline(&mut self) -> bool {
         let started_at = self.clock.now();
         // A worker has its own client to serve, so it declines after a recent slow turn, or if it could block on the
         // apply backlog.
-        let may_be_slow = Some(started_at) < self.workers.backoff_until || self.applier.is_full();
-        if self.workers.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
+        let may_be_slow = Some(started_at) < self.inline_poll.backoff_until || self.apply_driver.is_backlog_full();
+        if self.inline_poll.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
 
         // A worker applies only a single small write of a region that this store leads. The rest is left to the loop.
         let turns = || {
             let mut events = self.handle.take_events();
-            while self.process_events(events)? && is_one_small_write(&self.apply_tasks) {
-                events = self.apply()?;
+            while self.process_events(events)? && is_one_small_write(&self.deferred_apply_tasks) {
+                events = self.apply_deferred_tasks()?;
             }
             Ok(())
         };
-        self.workers.failure = catch_panic(turns).err();
+        self.inline_poll.fatal_error = catch_panic(turns).err();
 
         let now = self.clock.now();
-        if now.since(started_at) > SLOW_TURN_THRESHOLD {
-            self.workers.backoff_until = Some(now + SLOW_TURN_BACKOFF);
+        if now.since(started_at) > SLOW_INLINE_POLL_THRESHOLD {
+            self.inline_poll.backoff_until = Some(now + SLOW_INLINE_POLL_BACKOFF);
         }
         // The loop must also wake if its timer is now set too late.
-        self.is_idle() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
+        self.is_idle() && self.inline_poll.loop_wakes_at <= Some(self.core.next_turn())
     }
 
     /// Alternates event processing and log writes until no completion event or write is pending.
     fn run_until_idle(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
-        while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
+        while (!completed.is_empty() || !self.queued_log_writes.is_empty())
+            && !self.stop_requested.load(Ordering::Acquire)
+        {
             // Handle finished work before starting the next log write, so that the replies to applied proposals do not
             // wait for the disk.
             if !completed.is_empty() {
@@ -331,22 +340,22 @@ impl StoreLoop {
     /// the pending log write. Returns the events that report the applied entries.
     fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
-        let has_deferred_applies = !self.apply_tasks.is_empty();
+        let has_deferred_applies = !self.deferred_apply_tasks.is_empty();
         let is_apply_urgent = self.process_events(events)?;
-        let defers_apply = !is_apply_urgent && !has_deferred_applies && !self.writes.is_empty();
-        if defers_apply || self.apply_tasks.is_empty() {
+        let defers_apply = !is_apply_urgent && !has_deferred_applies && !self.queued_log_writes.is_empty();
+        if defers_apply || self.deferred_apply_tasks.is_empty() {
             return Ok(Vec::new());
         }
-        self.apply()
+        self.apply_deferred_tasks()
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
     /// whether a region that this store leads has entries to apply, or entries have waited for the apply thread.
     fn process_events(&mut self, mut events: Vec<Event>) -> Result<bool, String> {
         // Finished work of the apply thread becomes events, and releases the tasks that were queued behind it.
-        let task_count = self.apply_tasks.len();
-        self.applier.collect_results(&mut events, &mut self.apply_tasks)?;
-        let has_late_tasks = self.apply_tasks.len() > task_count;
+        let task_count = self.deferred_apply_tasks.len();
+        self.apply_driver.collect_results(&mut events, &mut self.deferred_apply_tasks)?;
+        let has_late_tasks = self.deferred_apply_tasks.len() > task_count;
 
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         // Publish before sending: readers must stop using a lease before TimeoutNow leaves.
@@ -355,49 +364,52 @@ impl StoreLoop {
             send_in_batches(messages, |frame| self.transport.send(store, frame));
         }
 
-        self.writes.extend(effects.log);
+        self.queued_log_writes.extend(effects.log);
         if effects.maintenance {
-            self.maintenance.request_sync();
+            self.maintenance_trigger.request_engine_sync();
         }
         for task in effects.snapshots {
-            self.snapshots.push(task);
+            self.snapshot_queues.push(task);
         }
-        self.apply_tasks.extend(effects.apply);
+        self.deferred_apply_tasks.extend(effects.apply);
         Ok(effects.leader_applies || has_late_tasks)
     }
 
-    fn apply(&mut self) -> Result<Vec<Event>, String> {
-        self.applier.apply(std::mem::take(&mut self.apply_tasks))
+    fn apply_deferred_tasks(&mut self) -> Result<Vec<Event>, String> {
+        self.apply_driver.apply(std::mem::take(&mut self.deferred_apply_tasks))
     }
 
     /// Performs all pending log writes, with at most one sync.
     fn flush_log_writes(&mut self) -> Result<Option<Event>, String> {
-        let Some(last) = self.writes.last().map(|write| write.sequence) else { return Ok(None) };
-        let sync = self.writes.iter().any(|write| write.sync);
+        let Some(last) = self.queued_log_writes.last().map(|write| write.sequence) else { return Ok(None) };
+        let sync = self.queued_log_writes.iter().any(|write| write.sync);
 
         let started_at = self.clock.now();
         self.record_log_write_metrics();
         // The write shows in the traces of the proposals that it contains, until `_spans` is dropped.
-        let _spans = self.handle.counters().traced_proposals.record_log_write(sync, |region| {
-            let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
+        let _spans = self.handle.metrics_without_refresh().traced_proposals.record_log_write(sync, |region| {
+            let mut regions = self.queued_log_writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
         });
 
         // A sync of the last write makes the earlier ones durable too.
-        let mut writes = self.writes.drain(..).map(|w| w.batch).peekable();
+        let mut writes = self.queued_log_writes.drain(..).map(|w| w.batch).peekable();
         while let Some(batch) = writes.next() {
             let sync = sync && writes.peek().is_none();
-            write(&*self.log, batch, sync)?;
+            write_log_batch(&*self.log_engine, batch, sync)?;
         }
-        self.handle.counters().log_write_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
+        self.handle
+            .metrics_without_refresh()
+            .log_write_seconds
+            .observe(self.clock.now().since(started_at).as_secs_f64());
         Ok(Some(Event::LogWritten(last)))
     }
 
     fn record_log_write_metrics(&self) {
-        let regions = || self.writes.iter().flat_map(|write| &write.batch.regions);
+        let regions = || self.queued_log_writes.iter().flat_map(|write| &write.batch.regions);
         let bytes: usize = regions().flat_map(|(_, log)| &log.entries).map(|entry| entry.data.len()).sum();
-        self.handle.counters().log_write_regions.observe(regions().count() as f64);
-        self.handle.counters().log_bytes.observe(bytes as f64);
+        self.handle.metrics_without_refresh().regions_per_log_write.observe(regions().count() as f64);
+        self.handle.metrics_without_refresh().log_write_bytes.observe(bytes as f64);
     }
 }
 
@@ -416,7 +428,7 @@ fn send_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMess
     send(frame);
 }
 
-fn write(log: &dyn LogEngine, batch: LogBatch, sync: bool) -> Result<(), String> {
+fn write_log_batch(log: &dyn LogEngine, batch: LogBatch, sync: bool) -> Result<(), String> {
     log.write(batch, sync).map_err(|e| format!("a write to the Raft log failed: {e}"))
 }
 

@@ -18,21 +18,21 @@ use crate::{SnapshotDriver, StoreHandle, effect::SnapshotTask};
 /// Owns the snapshot threads. Dropping it ends them after their pending work.
 pub(super) struct SnapshotWorkers {
     threads: Vec<JoinHandle<()>>,
-    queues: Option<Queues>,
+    queues: Option<SnapshotTaskQueues>,
 }
 
 /// The threads' task queues. They need no bound: the store issues few tasks per snapshot, and limits its snapshots.
 #[derive(Clone)]
-pub(super) struct Queues {
-    outgoing: Sender<SnapshotTask>,
-    incoming: Sender<SnapshotTask>,
+pub(super) struct SnapshotTaskQueues {
+    outgoing_tasks: Sender<SnapshotTask>,
+    incoming_tasks: Sender<SnapshotTask>,
 }
 
-impl Queues {
+impl SnapshotTaskQueues {
     pub(super) fn push(&self, task: SnapshotTask) {
         let queue = match task {
-            SnapshotTask::Take(_) | SnapshotTask::Refuse(_) => &self.incoming,
-            SnapshotTask::Make(_) | SnapshotTask::Send(_) | SnapshotTask::Discard(_) => &self.outgoing,
+            SnapshotTask::Take(_) | SnapshotTask::Refuse(_) => &self.incoming_tasks,
+            SnapshotTask::Make(_) | SnapshotTask::Send(_) | SnapshotTask::Discard(_) => &self.outgoing_tasks,
         };
         if queue.send(task).is_err() {
             debug!("the snapshot threads have ended");
@@ -47,7 +47,7 @@ impl SnapshotWorkers {
         let mut snapshots = SnapshotWorkers { threads: Vec::new(), queues: None };
         let outgoing = snapshots.spawn_worker("store-snap-out", driver.clone(), drivers)?;
         let incoming = snapshots.spawn_worker("store-snap-in", driver, drivers)?;
-        snapshots.queues = Some(Queues { outgoing, incoming });
+        snapshots.queues = Some(SnapshotTaskQueues { outgoing_tasks: outgoing, incoming_tasks: incoming });
         Ok(snapshots)
     }
 
@@ -76,7 +76,7 @@ impl SnapshotWorkers {
         Ok(sender)
     }
 
-    pub(super) fn queues(&self) -> Queues {
+    pub(super) fn queues(&self) -> SnapshotTaskQueues {
         self.queues.clone().expect("present until dropped")
     }
 }

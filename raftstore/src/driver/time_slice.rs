@@ -7,12 +7,12 @@
 //! Measured on two busy cores, a small write plus fdatasync takes 0.15 ms instead of 4.0 ms.
 
 /// The time slice of threads that mostly wait, in ns: the minimum that the kernel accepts.
-pub(super) const SHORT_SLICE_NS: u64 = 100_000;
+pub(super) const SHORT_TIME_SLICE_NS: u64 = 100_000;
 /// The value that selects the kernel's default time slice.
-pub(super) const DEFAULT_SLICE_NS: u64 = 0;
+pub(super) const DEFAULT_TIME_SLICE_NS: u64 = 0;
 /// What is added to the nice value of a thread for bulk work. It leaves the thread a third of an ordinary one's share.
 /// With much less, it could be preempted for long while it holds a lock that short requests need.
-const BULK_NICENESS: i32 = 5;
+const BULK_THREAD_NICE_INCREMENT: i32 = 5;
 
 /// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
 pub(super) fn set_time_slice(slice_ns: u64) {
@@ -22,7 +22,7 @@ pub(super) fn set_time_slice(slice_ns: u64) {
 /// Lowers the priority of the calling thread for good, and gives it the default time slice. Threads that it starts
 /// inherit both. Call it once, on a thread that applies, flushes or computes for large statements.
 pub fn become_bulk_thread() {
-    set_scheduler_attributes(DEFAULT_SLICE_NS, BULK_NICENESS);
+    set_scheduler_attributes(DEFAULT_TIME_SLICE_NS, BULK_THREAD_NICE_INCREMENT);
 }
 
 /// Runs `work` on a new bulk thread, and waits for it. Does nothing if no thread can be started.

@@ -8,24 +8,24 @@ use proto::KeyRange;
 use super::{Cf, Cursor, Engine, PART_FAMILIES, Part, Snapshot, WriteBatch, WriteOp, check_parts, part_name};
 
 /// Runs the contract tests that every `Engine` must pass. `make` creates a new, empty engine on each call.
-pub(super) fn check(make: &dyn Fn() -> Arc<dyn Engine>) {
-    a_sorted_file_is_laid_over_the_state(&*make(), &*make());
+pub(super) fn run_contract_tests(make: &dyn Fn() -> Arc<dyn Engine>) {
+    an_ingested_file_overwrites_keys(&*make(), &*make());
     batches_are_atomic_and_ordered(&*make());
     snapshots_ignore_later_writes(&*make());
     column_families_are_independent(&*make());
     ranges_are_deleted(&*make());
-    cursors_walk_inside_their_borders(&*make());
+    cursors_stay_inside_their_bounds(&*make());
     key_groups_are_found_in_memory_and_in_files(&*make());
     size_estimates_grow_with_writes(&*make());
     an_exported_range_can_be_ingested(&*make(), &*make());
     a_big_range_makes_several_parts(&*make(), &*make());
 }
 
-fn put(key: &str, value: &str) -> WriteOp {
+fn put_op(key: &str, value: &str) -> WriteOp {
     WriteOp::Put(Cf::Data, Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(value.as_bytes()))
 }
 
-fn delete(key: &'static str) -> WriteOp {
+fn delete_op(key: &'static str) -> WriteOp {
     WriteOp::Delete(Cf::Data, key.into())
 }
 
@@ -38,7 +38,7 @@ fn get(snapshot: &dyn Snapshot, key: &str) -> Option<String> {
 }
 
 /// All keys of a cursor, front to back.
-fn keys(cursor: &mut dyn Cursor) -> Vec<String> {
+fn collect_keys(cursor: &mut dyn Cursor) -> Vec<String> {
     let mut found = Vec::new();
     let mut on = cursor.seek_to_first().unwrap();
     while on {
@@ -49,7 +49,10 @@ fn keys(cursor: &mut dyn Cursor) -> Vec<String> {
 }
 
 fn batches_are_atomic_and_ordered(engine: &dyn Engine) {
-    write(engine, vec![put("a", "1"), delete("a"), put("a", "2"), put("b", "1"), delete("b"), delete("none")]);
+    write(
+        engine,
+        vec![put_op("a", "1"), delete_op("a"), put_op("a", "2"), put_op("b", "1"), delete_op("b"), delete_op("none")],
+    );
     let snapshot = engine.snapshot();
     assert_eq!(get(&*snapshot, "a").as_deref(), Some("2"));
     assert_eq!(get(&*snapshot, "b"), None);
@@ -58,12 +61,12 @@ fn batches_are_atomic_and_ordered(engine: &dyn Engine) {
 }
 
 fn snapshots_ignore_later_writes(engine: &dyn Engine) {
-    write(engine, vec![put("a", "1"), put("c", "1")]);
+    write(engine, vec![put_op("a", "1"), put_op("c", "1")]);
     let before = engine.snapshot();
-    write(engine, vec![put("a", "2"), put("b", "2"), delete("c")]);
+    write(engine, vec![put_op("a", "2"), put_op("b", "2"), delete_op("c")]);
     assert_eq!(get(&*before, "a").as_deref(), Some("1"));
-    assert_eq!(keys(&mut *before.cursor(Cf::Data, b"", b"")), ["a", "c"]);
-    assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "b"]);
+    assert_eq!(collect_keys(&mut *before.cursor(Cf::Data, b"", b"")), ["a", "c"]);
+    assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "b"]);
 }
 
 fn column_families_are_independent(engine: &dyn Engine) {
@@ -78,20 +81,20 @@ fn column_families_are_independent(engine: &dyn Engine) {
 
 fn ranges_are_deleted(engine: &dyn Engine) {
     let range = |from: &'static str, to: &'static str| WriteOp::DeleteRange(Cf::Data, from.into(), to.into());
-    write(engine, vec![put("a", "1"), put("b", "1"), put("c", "1"), put("d", "1")]);
-    write(engine, vec![range("b", "d"), put("c", "2")]);
-    assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "c", "d"]);
-    write(engine, vec![put("e", "1"), range("c", "")]);
-    assert_eq!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a"]);
+    write(engine, vec![put_op("a", "1"), put_op("b", "1"), put_op("c", "1"), put_op("d", "1")]);
+    write(engine, vec![range("b", "d"), put_op("c", "2")]);
+    assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "c", "d"]);
+    write(engine, vec![put_op("e", "1"), range("c", "")]);
+    assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a"]);
     write(engine, vec![range("", "")]);
-    assert!(keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")).is_empty());
+    assert!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")).is_empty());
 }
 
-fn cursors_walk_inside_their_borders(engine: &dyn Engine) {
-    write(engine, ["a", "b", "c", "d", "e"].map(|k| put(k, "v")).to_vec());
+fn cursors_stay_inside_their_bounds(engine: &dyn Engine) {
+    write(engine, ["a", "b", "c", "d", "e"].map(|k| put_op(k, "v")).to_vec());
     let snapshot = engine.snapshot();
     let mut cursor = snapshot.cursor(Cf::Data, b"b", b"e");
-    assert_eq!(keys(&mut *cursor), ["b", "c", "d"]);
+    assert_eq!(collect_keys(&mut *cursor), ["b", "c", "d"]);
     assert!(!cursor.next().unwrap(), "it stays off the end");
 
     assert!(cursor.seek_to_last().unwrap());
@@ -120,7 +123,7 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     let filed = ["a-00000002", "b-00000002", "b-00000004", "d-00000002", "e"];
     let file = engine.sorted_file(&|put| filed.iter().try_for_each(|key| put(key.as_bytes(), b"filed"))).unwrap();
     engine.ingest_file(Cf::Data, file).unwrap();
-    write(engine, vec![put("b-00000003", ""), put("c-00000001", ""), delete("d-00000002")]);
+    write(engine, vec![put_op("b-00000003", ""), put_op("c-00000001", ""), delete_op("d-00000002")]);
 
     let snapshot = engine.snapshot();
     let group = |lower: &str, upper: &str| {
@@ -140,7 +143,7 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
 
     // Unlike `group_cursor`, an ordinary cursor crosses key prefixes, even if it starts at a prefix without keys.
     assert_eq!(
-        keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
+        collect_keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
         ["b-00000002", "b-00000003", "b-00000004", "c-00000001", "e"]
     );
     assert_eq!([get(&*snapshot, "e"), get(&*snapshot, "b-00000004")], [Some("filed".into()), Some("filed".into())]);
@@ -167,16 +170,22 @@ pub(crate) fn copy_snapshot_files(from: &dyn Engine, to: &dyn Engine, folder: &s
 
 fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     let lock = |key: &'static str| WriteOp::Put(Cf::Lock, key.into(), "locked".into());
-    write(source, vec![put("a", "source"), put("b", "source"), put("c", "source"), lock("c"), put("m", "source")]);
+    write(
+        source,
+        vec![put_op("a", "source"), put_op("b", "source"), put_op("c", "source"), lock("c"), put_op("m", "source")],
+    );
     let snapshot = source.snapshot();
-    write(source, vec![put("d", "later"), delete("b")]);
+    write(source, vec![put_op("d", "later"), delete_op("b")]);
     let range = KeyRange::new("b", "m");
     let parts = source.export(&*snapshot, &range, "made").unwrap();
     assert_eq!(parts.iter().map(|p| p.cf).collect::<Vec<_>>(), PART_FAMILIES);
     check_parts(source.files(), "made", &parts).unwrap();
     copy_snapshot_files(source, target, "made", &parts);
 
-    write(target, vec![put("a", "target"), put("b", "old"), put("x", "target"), put("k", "old"), lock("l")]);
+    write(
+        target,
+        vec![put_op("a", "target"), put_op("b", "old"), put_op("x", "target"), put_op("k", "old"), lock("l")],
+    );
     let before = target.snapshot();
     for _attempt in 0..2 {
         for cf in PART_FAMILIES {
@@ -187,12 +196,12 @@ fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     }
 
     let after = target.snapshot();
-    assert_eq!(keys(&mut *after.cursor(Cf::Data, b"", b"")), ["a", "b", "c", "x"]);
-    assert_eq!(keys(&mut *after.cursor(Cf::Lock, b"", b"")), ["c"]);
+    assert_eq!(collect_keys(&mut *after.cursor(Cf::Data, b"", b"")), ["a", "b", "c", "x"]);
+    assert_eq!(collect_keys(&mut *after.cursor(Cf::Lock, b"", b"")), ["c"]);
     assert_eq!((get(&*after, "a").as_deref(), get(&*after, "b").as_deref()), (Some("target"), Some("source")));
     assert_eq!(get(&*before, "b").as_deref(), Some("old"), "a snapshot stands still");
 
-    write(target, vec![put("b", "newer"), delete("c")]);
+    write(target, vec![put_op("b", "newer"), delete_op("c")]);
     let newest = target.snapshot();
     assert_eq!((get(&*newest, "b").as_deref(), get(&*newest, "c")), (Some("newer"), None), "writes go on top");
 
@@ -212,13 +221,13 @@ fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
     assert_eq!(parts.len(), 2, "ten MiB");
     copy_snapshot_files(source, target, "made", &parts);
     target.ingest("made", &parts, Cf::Data).unwrap();
-    assert_eq!(keys(&mut *target.snapshot().cursor(Cf::Data, b"", b"")), all);
+    assert_eq!(collect_keys(&mut *target.snapshot().cursor(Cf::Data, b"", b"")), all);
 }
 
-fn a_sorted_file_is_laid_over_the_state(source: &dyn Engine, target: &dyn Engine) {
+fn an_ingested_file_overwrites_keys(source: &dyn Engine, target: &dyn Engine) {
     let file = source.sorted_file(&|put| put(b"a", b"new").and_then(|()| put(b"c", b"new"))).unwrap();
     assert_eq!(get(&*source.snapshot(), "a"), None, "building changes nothing");
-    write(target, vec![put("a", "old"), put("b", "old")]);
+    write(target, vec![put_op("a", "old"), put_op("b", "old")]);
     let before = target.snapshot();
     for _ in 0..2 {
         target.ingest_file(Cf::Data, file.clone()).unwrap();

@@ -28,11 +28,11 @@ use std::{
 use parking_lot::Mutex;
 
 /// The size to which a new ledger is padded, in bytes, so that it can be overwritten on a full disk.
-const RESERVED_BYTES: usize = 16 << 10;
+const PREALLOCATED_LEDGER_BYTES: usize = 16 << 10;
 /// The size of a write that a power failure cannot tear, in bytes.
 const SECTOR_BYTES: usize = 512;
 /// The size of one read of a file whose checksum is computed, in bytes.
-const CHUNK_BYTES: u64 = 256 << 10;
+const CHECKSUM_READ_BYTES: u64 = 256 << 10;
 
 /// The expected start of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,9 +70,9 @@ fn extend_checksum(
     range: std::ops::Range<u64>,
     pace: &mut dyn FnMut(u64),
 ) -> io::Result<u32> {
-    let mut buffer = vec![0; (range.end - range.start).min(CHUNK_BYTES) as usize];
-    for offset in range.clone().step_by(CHUNK_BYTES as usize) {
-        let chunk = &mut buffer[..(range.end - offset).min(CHUNK_BYTES) as usize];
+    let mut buffer = vec![0; (range.end - range.start).min(CHECKSUM_READ_BYTES) as usize];
+    for offset in range.clone().step_by(CHECKSUM_READ_BYTES as usize) {
+        let chunk = &mut buffer[..(range.end - offset).min(CHECKSUM_READ_BYTES) as usize];
         file.read_exact_at(chunk, offset)?;
         crc32c = crc32c::crc32c_append(crc32c, chunk);
         pace(chunk.len() as u64);
@@ -82,15 +82,15 @@ fn extend_checksum(
 
 #[derive(Debug, Default, PartialEq)]
 struct LedgerContents {
-    state_sync_number: u64,
+    last_state_engine_sync: u64,
     /// The synced length and checksum of each file, by its path below the ledger's directory.
-    files: BTreeMap<String, (u64, u32)>,
+    synced_prefixes_by_path: BTreeMap<String, (u64, u32)>,
 }
 
 impl LedgerContents {
     fn encode(&self) -> String {
-        let mut text = format!("state-syncs {}\n", self.state_sync_number);
-        for (name, (bytes, crc32c)) in &self.files {
+        let mut text = format!("state-syncs {}\n", self.last_state_engine_sync);
+        for (name, (bytes, crc32c)) in &self.synced_prefixes_by_path {
             writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
         }
 
@@ -116,7 +116,10 @@ impl LedgerContents {
             let crc32c = words.next()?;
             Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
         };
-        Some(LedgerContents { state_sync_number, files: lines.map(file).collect::<Option<_>>()? })
+        Some(LedgerContents {
+            last_state_engine_sync: state_sync_number,
+            synced_prefixes_by_path: lines.map(file).collect::<Option<_>>()?,
+        })
     }
 }
 
@@ -145,7 +148,7 @@ impl SyncLedger {
 
         // Only a text that reaches beyond its first sector can be torn, and that sector then has no padding.
         let is_text = |sector: &[u8]| sector.starts_with(b"state-syncs ") && !sector.ends_with(b"\n\n");
-        let may_be_torn = bytes.len() >= RESERVED_BYTES && is_text(&bytes[..SECTOR_BYTES]);
+        let may_be_torn = bytes.len() >= PREALLOCATED_LEDGER_BYTES && is_text(&bytes[..SECTOR_BYTES]);
         Ok(LedgerContents::decode(&bytes).is_none() && !may_be_torn)
     }
 
@@ -162,15 +165,15 @@ impl SyncLedger {
         }
 
         // Padding reserves the space now, so that later updates succeed on a full disk.
-        file.write_all_at(&vec![b'\n'; RESERVED_BYTES.saturating_sub(bytes.len())], bytes.len() as u64)?;
+        file.write_all_at(&vec![b'\n'; PREALLOCATED_LEDGER_BYTES.saturating_sub(bytes.len())], bytes.len() as u64)?;
         let directory = path.parent().unwrap_or(Path::new("")).to_path_buf();
         let ledger =
             SyncLedger { directory, file, contents: contents.unwrap_or_default().into(), is_dirty: true.into() };
 
         // An empty change writes the contents, so that a new or damaged file becomes a valid ledger.
-        ledger.change(|_| {})?;
+        ledger.update_contents(|_| {})?;
         ledger.sync()?;
-        sync_parent(path)?;
+        sync_parent_directory(path)?;
         Ok(ledger)
     }
 
@@ -185,60 +188,60 @@ impl SyncLedger {
     /// Returns the synced part of every file in the ledger.
     pub fn files(&self) -> Vec<FileChecksum> {
         let checksum = |(name, &(bytes, crc32c))| FileChecksum { path: self.directory.join(name), bytes, crc32c };
-        self.contents.lock().files.iter().map(checksum).collect()
+        self.contents.lock().synced_prefixes_by_path.iter().map(checksum).collect()
     }
 
     /// Returns the synced part of every file in `directory`.
-    pub(crate) fn files_in(&self, directory: &Path) -> Vec<FileChecksum> {
+    pub(crate) fn synced_files_in(&self, directory: &Path) -> Vec<FileChecksum> {
         self.files().into_iter().filter(|file| file.path.starts_with(directory)).collect()
     }
 
     /// Returns how many bytes of a file were synced; 0 for an unknown file.
     pub(crate) fn synced_bytes(&self, path: &Path) -> u64 {
-        self.entry(path).0
+        self.synced_length_and_checksum(path).0
     }
 
     /// Records that the first `bytes` of `file` are synced. The caller must not record one file concurrently.
-    pub(crate) fn record(&self, path: &Path, file: &File, bytes: u64) -> io::Result<()> {
-        let (recorded_bytes, crc32c) = self.entry(path);
+    pub(crate) fn record_synced_prefix(&self, path: &Path, file: &File, bytes: u64) -> io::Result<()> {
+        let (recorded_bytes, crc32c) = self.synced_length_and_checksum(path);
         if bytes <= recorded_bytes {
             return Ok(());
         }
 
         // The file is append-only, so only its new bytes are read to continue the checksum.
         let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})?;
-        self.change(|contents| {
-            contents.files.insert(self.relative_name(path), (bytes, crc32c));
+        self.update_contents(|contents| {
+            contents.synced_prefixes_by_path.insert(self.relative_path(path), (bytes, crc32c));
         })
     }
 
     /// Durably removes a file from the ledger. Call it before the file is deleted or renamed.
-    pub(crate) fn remove_entry(&self, path: &Path) -> io::Result<()> {
-        self.change(|contents| {
-            contents.files.remove(&self.relative_name(path));
+    pub(crate) fn remove_file_entry(&self, path: &Path) -> io::Result<()> {
+        self.update_contents(|contents| {
+            contents.synced_prefixes_by_path.remove(&self.relative_path(path));
         })?;
         self.file.sync_data()
     }
 
     /// Returns the number of the state engine's last sync.
     pub(crate) fn state_sync_number(&self) -> u64 {
-        self.contents.lock().state_sync_number
+        self.contents.lock().last_state_engine_sync
     }
 
     /// Records the number of the state engine's last sync.
     pub(crate) fn set_state_sync_number(&self, number: u64) -> io::Result<()> {
-        self.change(|contents| contents.state_sync_number = number)
+        self.update_contents(|contents| contents.last_state_engine_sync = number)
     }
 
-    fn relative_name(&self, path: &Path) -> String {
+    fn relative_path(&self, path: &Path) -> String {
         path.strip_prefix(&self.directory).unwrap_or(path).to_string_lossy().into_owned()
     }
 
-    fn entry(&self, path: &Path) -> (u64, u32) {
-        self.contents.lock().files.get(&self.relative_name(path)).copied().unwrap_or_default()
+    fn synced_length_and_checksum(&self, path: &Path) -> (u64, u32) {
+        self.contents.lock().synced_prefixes_by_path.get(&self.relative_path(path)).copied().unwrap_or_default()
     }
 
-    fn change(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {
+    fn update_contents(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {
         let mut contents = self.contents.lock();
         change(&mut contents);
         self.file.write_all_at(contents.encode().as_bytes(), 0)?;
@@ -248,7 +251,7 @@ impl SyncLedger {
 }
 
 /// Makes the names in the directory of `path` durable.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_parent_directory(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
@@ -259,7 +262,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_noticed() {
         let files = [("log/1.raftlog".to_string(), (4711, 0xdead_beef))].into();
-        let contents = LedgerContents { state_sync_number: 7, files };
+        let contents = LedgerContents { last_state_engine_sync: 7, synced_prefixes_by_path: files };
         let text = contents.encode().into_bytes();
         assert_eq!(LedgerContents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
         for bit in 0..text.len() * 8 {
@@ -276,7 +279,10 @@ mod tests {
         assert!(SyncLedger::is_lost(&path).unwrap());
         for (file_count, is_lost) in [(2, true), (40, false)] {
             let files = (0..file_count).map(|number| (format!("log/{number}.raftlog"), (1, 1))).collect();
-            SyncLedger::open(&path).unwrap().change(|contents| contents.files = files).unwrap();
+            SyncLedger::open(&path)
+                .unwrap()
+                .update_contents(|contents| contents.synced_prefixes_by_path = files)
+                .unwrap();
             assert!(!SyncLedger::is_lost(&path).unwrap());
             File::options().write(true).open(&path).unwrap().write_all_at(b"7", 12).unwrap();
             assert_eq!(SyncLedger::is_lost(&path).unwrap(), is_lost);
@@ -291,7 +297,7 @@ mod tests {
         std::fs::write(&path, b"first second unsynced").unwrap();
         let ledger = SyncLedger::open(&ledger_path).unwrap();
         for bytes in [6, 13] {
-            ledger.record(&path, &File::open(&path).unwrap(), bytes).unwrap();
+            ledger.record_synced_prefix(&path, &File::open(&path).unwrap(), bytes).unwrap();
         }
         let expected = SyncLedger::open(&ledger_path).unwrap().files().pop().unwrap();
 

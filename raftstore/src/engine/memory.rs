@@ -26,31 +26,31 @@ use crate::damage::{DamageSlot, Severity};
 const CF_COUNT: usize = 3;
 
 /// One key's history: (sequence, value or tombstone), oldest first.
-type Versions = Vec<(u64, Option<Bytes>)>;
+type KeyVersions = Vec<(u64, Option<Bytes>)>;
 
 /// The keys of one column family, with all versions that a snapshot may still see.
-type VersionedMap = BTreeMap<Bytes, Versions>;
+type VersionedMap = BTreeMap<Bytes, KeyVersions>;
 
 /// The engine's current contents, and what would survive a crash.
 #[derive(Default)]
 struct State {
-    maps: [VersionedMap; CF_COUNT],
+    column_families: [VersionedMap; CF_COUNT],
     /// The sequence number of the last write batch.
-    sequence: u64,
+    last_sequence: u64,
     /// The keys that have obsolete versions, each with the sequence number at which the version became obsolete. The
     /// version is dropped once no open snapshot is older than that.
     gc_queue: VecDeque<(u64, Cf, Bytes)>,
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     crash_simulation: Option<CrashSimulation>,
     /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
-    bad_block: Option<KeyRange>,
+    simulated_corrupt_range: Option<KeyRange>,
 }
 
 /// Which writes survive a crash.
 #[derive(Default)]
 struct CrashSimulation {
-    synced: [BTreeMap<Bytes, Bytes>; CF_COUNT],
-    unsynced: VecDeque<UnsyncedChange>,
+    synced_records: [BTreeMap<Bytes, Bytes>; CF_COUNT],
+    unsynced_changes: VecDeque<UnsyncedChange>,
 }
 
 /// A change since the last sync.
@@ -62,7 +62,11 @@ enum UnsyncedChange {
 
 impl CrashSimulation {
     /// Applies the unsynced changes that survive a crash: the first `surviving` batches, and all ingested files.
-    fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, surviving: usize) {
+    fn replay_surviving_changes(
+        synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT],
+        unsynced: &VecDeque<UnsyncedChange>,
+        surviving: usize,
+    ) {
         let mut batches = 0;
         for change in unsynced {
             match change {
@@ -82,7 +86,7 @@ impl CrashSimulation {
 struct Shared {
     state: RwLock<State>,
     /// The number of open snapshots at each sequence number.
-    open_snapshots: Mutex<BTreeMap<u64, usize>>,
+    snapshot_counts_by_sequence: Mutex<BTreeMap<u64, usize>>,
     damage: DamageSlot,
 }
 
@@ -90,9 +94,9 @@ struct Shared {
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
     shared: Arc<Shared>,
-    files: Arc<MemoryFiles>,
+    snapshot_files: Arc<MemoryFiles>,
     observer: Arc<ObserverSlot>,
-    runs: Arc<RunTracker>,
+    run_lock_tracker: Arc<RunTracker>,
 }
 
 impl MemoryEngine {
@@ -110,19 +114,19 @@ impl MemoryEngine {
 
     /// Makes all reads of the `data` column family's keys in `range` fail, also after a crash.
     pub fn damage_block(&self, range: KeyRange) {
-        self.shared.state.write().bad_block = Some(range);
+        self.shared.state.write().simulated_corrupt_range = Some(range);
     }
 
     /// Returns whether [`MemoryEngine::damage_block`] was called, even if no read has noticed.
     pub fn has_bad_block(&self) -> bool {
-        self.shared.state.read().bad_block.is_some()
+        self.shared.state.read().simulated_corrupt_range.is_some()
     }
 
     /// Returns the number of unsynced write batches, which a simulated crash may lose.
     pub fn unsynced(&self) -> usize {
         let state = self.shared.state.read();
         let Some(simulation) = &state.crash_simulation else { return 0 };
-        simulation.unsynced.iter().filter(|change| matches!(change, UnsyncedChange::Written(_))).count()
+        simulation.unsynced_changes.iter().filter(|change| matches!(change, UnsyncedChange::Written(_))).count()
     }
 
     /// Returns the engine as a restart would find it if only the first `surviving` unsynced batches reached the disk.
@@ -130,25 +134,31 @@ impl MemoryEngine {
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.shared.state.read();
         let Some(simulation) = &state.crash_simulation else { return self.clone() };
-        let mut synced = simulation.synced.clone();
-        CrashSimulation::replay(&mut synced, &simulation.unsynced, surviving);
+        let mut synced = simulation.synced_records.clone();
+        CrashSimulation::replay_surviving_changes(&mut synced, &simulation.unsynced_changes, surviving);
 
         // No snapshot survives a restart, so each key starts again with one version, at sequence number 1.
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());
         let state = State {
-            maps,
-            sequence: 1,
+            column_families: maps,
+            last_sequence: 1,
             gc_queue: VecDeque::new(),
-            crash_simulation: Some(CrashSimulation { synced, unsynced: VecDeque::new() }),
-            bad_block: state.bad_block.clone(),
+            crash_simulation: Some(CrashSimulation { synced_records: synced, unsynced_changes: VecDeque::new() }),
+            simulated_corrupt_range: state.simulated_corrupt_range.clone(),
         };
 
         let shared = Shared { state: RwLock::new(state), ..Shared::default() };
-        let engine =
-            MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), ..Self::default() };
-        engine.runs.load(&*engine.snapshot(), &KeyRange::default()).expect("locks in memory can be read");
+        let engine = MemoryEngine {
+            shared: Arc::new(shared),
+            snapshot_files: Arc::new(self.snapshot_files.after_crash()),
+            ..Self::default()
+        };
+        engine
+            .run_lock_tracker
+            .index_runs_in_range(&*engine.snapshot(), &KeyRange::default())
+            .expect("locks in memory can be read");
         engine
     }
 }
@@ -171,9 +181,9 @@ fn apply_unversioned(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &Writ
 
 impl State {
     /// Writes a version of `key` at the current sequence number. `None` deletes the key.
-    fn set(&mut self, cf: Cf, key: Bytes, value: Option<Bytes>) {
-        let sequence = self.sequence;
-        let versions = self.maps[cf as usize].entry(key.clone()).or_default();
+    fn put_version(&mut self, cf: Cf, key: Bytes, value: Option<Bytes>) {
+        let sequence = self.last_sequence;
+        let versions = self.column_families[cf as usize].entry(key.clone()).or_default();
         let has_older_version = !versions.is_empty();
         let is_deletion = value.is_none();
         match versions.last_mut() {
@@ -193,20 +203,20 @@ impl State {
         }
 
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end.clone()) };
-        let keys: Vec<Bytes> = self.maps[cf as usize]
+        let keys: Vec<Bytes> = self.column_families[cf as usize]
             .range((Bound::Included(start.clone()), upper))
             .filter(|(_, versions)| versions.last().is_some_and(|v| v.1.is_some()))
             .map(|(key, _)| key.clone())
             .collect();
         for key in keys {
-            self.set(cf, key, None);
+            self.put_version(cf, key, None);
         }
     }
 
     /// Drops versions that a snapshot at `oldest` or later can't see.
     fn collect_garbage(&mut self, oldest: u64) {
         while let Some((_, cf, key)) = self.gc_queue.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
-            let map = &mut self.maps[cf as usize];
+            let map = &mut self.column_families[cf as usize];
             let Some(versions) = map.get_mut(&key) else { continue };
 
             // Keep the version that the oldest snapshot sees, and all newer ones.
@@ -222,11 +232,15 @@ impl State {
 
 impl Engine for MemoryEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.runs.with_index(|runs| {
+        self.run_lock_tracker.with_index(|runs| {
             // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
             let state = self.shared.state.read();
-            *self.shared.open_snapshots.lock().entry(state.sequence).or_default() += 1;
-            Arc::new(MemorySnapshot { shared: self.shared.clone(), sequence: state.sequence, runs })
+            *self.shared.snapshot_counts_by_sequence.lock().entry(state.last_sequence).or_default() += 1;
+            Arc::new(MemorySnapshot {
+                shared: self.shared.clone(),
+                sequence: state.last_sequence,
+                run_lock_index: runs,
+            })
         })
     }
 
@@ -234,16 +248,16 @@ impl Engine for MemoryEngine {
         // The run index may list a run that is gone, but must never miss one. So a run enters it before the write, and
         // leaves it afterwards.
         self.observer.before_write(&batch.ops);
-        self.runs.before_write(&batch.ops);
+        self.run_lock_tracker.before_write(&batch.ops);
 
         let mut state = self.shared.state.write();
-        state.sequence += 1;
+        state.last_sequence += 1;
         for op in &batch.ops {
             match op {
-                WriteOp::Put(cf, key, value) => state.set(*cf, key.clone(), Some(value.clone())),
+                WriteOp::Put(cf, key, value) => state.put_version(*cf, key.clone(), Some(value.clone())),
                 WriteOp::Delete(cf, key) => {
-                    if state.maps[*cf as usize].contains_key(key) {
-                        state.set(*cf, key.clone(), None);
+                    if state.column_families[*cf as usize].contains_key(key) {
+                        state.put_version(*cf, key.clone(), None);
                     }
                 }
                 WriteOp::DeleteRange(cf, start, end) => state.delete_range(*cf, start, end),
@@ -253,17 +267,17 @@ impl Engine for MemoryEngine {
         self.collect_garbage(&mut state);
         // A simulated crash may lose the batch until the next sync.
         if let Some(simulation) = &mut state.crash_simulation {
-            simulation.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
+            simulation.unsynced_changes.push_back(UnsyncedChange::Written(batch.clone()));
         }
         drop(state);
 
-        self.runs.after_write(&batch.ops);
+        self.run_lock_tracker.after_write(&batch.ops);
         self.observer.after_write(&batch.ops);
         Ok(())
     }
 
     fn run_tracker(&self) -> &RunTracker {
-        &self.runs
+        &self.run_lock_tracker
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -275,8 +289,10 @@ impl Engine for MemoryEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        if let Some(CrashSimulation { synced, unsynced }) = &mut self.shared.state.write().crash_simulation {
-            CrashSimulation::replay(synced, &std::mem::take(unsynced), usize::MAX);
+        if let Some(CrashSimulation { synced_records: synced, unsynced_changes: unsynced }) =
+            &mut self.shared.state.write().crash_simulation
+        {
+            CrashSimulation::replay_surviving_changes(synced, &std::mem::take(unsynced), usize::MAX);
         }
         Ok(())
     }
@@ -285,24 +301,24 @@ impl Engine for MemoryEngine {
         let state = self.shared.state.read();
         let lower = Bound::Included(start);
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-        let records = state.maps[cf as usize].range::<[u8], _>((lower, upper));
+        let records = state.column_families[cf as usize].range::<[u8], _>((lower, upper));
         let sizes =
             records.filter_map(|(key, versions)| versions.last()?.1.as_ref().map(|value| key.len() + value.len()));
         Ok(sizes.sum::<usize>() as u64)
     }
 
     fn files(&self) -> &dyn Files {
-        &*self.files
+        &*self.snapshot_files
     }
 
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
-        self.files.create(folder)?;
-        parts::export(&*self.files, snapshot, range, folder, &mut |file| {
+        self.snapshot_files.create(folder)?;
+        parts::export_range(&*self.snapshot_files, snapshot, range, folder, &mut |file| {
             Ok(Box::new(SnapshotFileWriter {
-                files: &self.files,
+                files: &self.snapshot_files,
                 folder: folder.into(),
-                file: file.into(),
-                bytes: Vec::new(),
+                file_name: file.into(),
+                buffer: Vec::new(),
             }))
         })
     }
@@ -310,31 +326,35 @@ impl Engine for MemoryEngine {
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
         let mut file = Vec::new();
         for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            file.extend_from_slice(&self.files.read_all(folder, &part_name(index))?);
+            file.extend_from_slice(&self.snapshot_files.read_all(folder, &part_name(index))?);
         }
         self.ingest_file(cf, file.into())
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
-        let mut file =
-            SnapshotFileWriter { files: &self.files, folder: String::new(), file: String::new(), bytes: Vec::new() };
+        let mut file = SnapshotFileWriter {
+            files: &self.snapshot_files,
+            folder: String::new(),
+            file_name: String::new(),
+            buffer: Vec::new(),
+        };
         records(&mut |key, value| file.put(key, value))?;
-        Ok(file.bytes.into())
+        Ok(file.buffer.into())
     }
 
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
         let mut records = Vec::new();
-        read_records(file, &mut records)?;
+        decode_snapshot_file(file, &mut records)?;
 
         let mut state = self.shared.state.write();
-        state.sequence += 1;
+        state.last_sequence += 1;
         for (key, value) in &records {
-            state.set(cf, key.clone(), Some(value.clone()));
+            state.put_version(cf, key.clone(), Some(value.clone()));
         }
 
         self.collect_garbage(&mut state);
         if let Some(simulation) = &mut state.crash_simulation {
-            simulation.unsynced.push_back(UnsyncedChange::Ingested(cf, records));
+            simulation.unsynced_changes.push_back(UnsyncedChange::Ingested(cf, records));
         }
         Ok(())
     }
@@ -343,7 +363,8 @@ impl Engine for MemoryEngine {
 impl MemoryEngine {
     /// Drops versions that no snapshot sees.
     fn collect_garbage(&self, state: &mut State) {
-        let oldest = self.shared.open_snapshots.lock().keys().next().copied().unwrap_or(state.sequence);
+        let oldest =
+            self.shared.snapshot_counts_by_sequence.lock().keys().next().copied().unwrap_or(state.last_sequence);
         state.collect_garbage(oldest);
     }
 }
@@ -352,25 +373,25 @@ impl MemoryEngine {
 struct SnapshotFileWriter<'a> {
     files: &'a MemoryFiles,
     folder: String,
-    file: String,
-    bytes: Vec<u8>,
+    file_name: String,
+    buffer: Vec<u8>,
 }
 
 impl PartWriter for SnapshotFileWriter<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
         for bytes in [key, value] {
-            self.bytes.put_u64(bytes.len() as u64);
-            self.bytes.put_slice(bytes);
+            self.buffer.put_u64(bytes.len() as u64);
+            self.buffer.put_slice(bytes);
         }
         Ok(())
     }
     fn finish(self: Box<Self>) -> Result<(), EngineError> {
-        self.files.append(&self.folder, &self.file, &self.bytes)
+        self.files.append(&self.folder, &self.file_name, &self.buffer)
     }
 }
 
 /// Decodes a file of alternating keys and values, each preceded by its length as a big-endian u64.
-fn read_records(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Result<(), EngineError> {
+fn decode_snapshot_file(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Result<(), EngineError> {
     let torn = || EngineError::Corrupt("a part is torn".into());
     while !bytes.is_empty() {
         let mut next = || {
@@ -383,14 +404,14 @@ fn read_records(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Result<(), 
 }
 
 struct MemorySnapshot {
-    runs: RunIndex,
+    run_lock_index: RunIndex,
     shared: Arc<Shared>,
     sequence: u64,
 }
 
 impl Drop for MemorySnapshot {
     fn drop(&mut self) {
-        let mut open_snapshots = self.shared.open_snapshots.lock();
+        let mut open_snapshots = self.shared.snapshot_counts_by_sequence.lock();
         if let Some(count) = open_snapshots.get_mut(&self.sequence) {
             *count -= 1;
             if *count == 0 {
@@ -402,8 +423,8 @@ impl Drop for MemorySnapshot {
 
 impl MemorySnapshot {
     /// Fails, and reports the damage, if `key` is in the simulated bad block.
-    fn check_block(&self, state: &State, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
-        if cf != Cf::Data || !state.bad_block.as_ref().is_some_and(|block| block.contains(key)) {
+    fn check_simulated_corruption(&self, state: &State, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
+        if cf != Cf::Data || !state.simulated_corrupt_range.as_ref().is_some_and(|block| block.contains(key)) {
             return Ok(());
         }
         let reason = "a block has a bad checksum";
@@ -411,29 +432,29 @@ impl MemorySnapshot {
         Err(EngineError::Corrupt(reason.into()))
     }
 
-    fn visible_value(&self, versions: &Versions) -> Option<Bytes> {
+    fn visible_value(&self, versions: &KeyVersions) -> Option<Bytes> {
         versions.iter().rev().find(|(sequence, _)| *sequence <= self.sequence)?.1.clone()
     }
 }
 
 impl Snapshot for MemorySnapshot {
     fn runs(&self) -> &RunIndex {
-        &self.runs
+        &self.run_lock_index
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let state = self.shared.state.read();
-        self.check_block(&state, cf, key)?;
-        Ok(state.maps[cf as usize].get(key).and_then(|versions| self.visible_value(versions)))
+        self.check_simulated_corruption(&state, cf, key)?;
+        Ok(state.column_families[cf as usize].get(key).and_then(|versions| self.visible_value(versions)))
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         Box::new(MemoryCursor {
             snapshot: self,
             cf,
-            lower: Bytes::copy_from_slice(lower),
-            upper: (!upper.is_empty()).then(|| Bytes::copy_from_slice(upper)),
-            current: None,
+            lower_bound: Bytes::copy_from_slice(lower),
+            upper_bound: (!upper.is_empty()).then(|| Bytes::copy_from_slice(upper)),
+            current_record: None,
         })
     }
 }
@@ -441,106 +462,106 @@ impl Snapshot for MemorySnapshot {
 struct MemoryCursor<'a> {
     snapshot: &'a MemorySnapshot,
     cf: Cf,
-    lower: Bytes,
-    upper: Option<Bytes>,
-    current: Option<(Bytes, Bytes)>,
+    lower_bound: Bytes,
+    upper_bound: Option<Bytes>,
+    current_record: Option<(Bytes, Bytes)>,
 }
 
 impl MemoryCursor<'_> {
-    fn upper(&self) -> Bound<Bytes> {
-        self.upper.clone().map_or(Bound::Unbounded, Bound::Excluded)
+    fn end_bound(&self) -> Bound<Bytes> {
+        self.upper_bound.clone().map_or(Bound::Unbounded, Bound::Excluded)
     }
 
     /// Moves to the first key from `from` on that the snapshot sees. Returns whether there is one within the bounds.
-    fn forward(&mut self, from: Bound<Bytes>) -> Result<bool, EngineError> {
+    fn seek_forward(&mut self, from: Bound<Bytes>) -> Result<bool, EngineError> {
         // `BTreeMap::range` would panic on a reversed range.
-        let is_range_empty = match (&from, &self.upper) {
+        let is_range_empty = match (&from, &self.upper_bound) {
             (Bound::Included(start) | Bound::Excluded(start), Some(upper)) => start >= upper,
             _ => false,
         };
 
         let state = self.snapshot.shared.state.read();
-        self.current = if is_range_empty {
+        self.current_record = if is_range_empty {
             None
         } else {
-            state.maps[self.cf as usize]
-                .range((from, self.upper()))
+            state.column_families[self.cf as usize]
+                .range((from, self.end_bound()))
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
-        self.check_current(&state)
+        self.check_current_record(&state)
     }
 
     /// Moves to the last key up to `to` that the snapshot sees. Returns whether there is one within the bounds.
-    fn backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
+    fn seek_backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
         // `BTreeMap::range` would panic on a reversed range.
         let is_range_empty = match &to {
-            Bound::Included(end) => *end < self.lower,
-            Bound::Excluded(end) => *end <= self.lower,
+            Bound::Included(end) => *end < self.lower_bound,
+            Bound::Excluded(end) => *end <= self.lower_bound,
             Bound::Unbounded => false,
         };
 
         let state = self.snapshot.shared.state.read();
-        self.current = if is_range_empty {
+        self.current_record = if is_range_empty {
             None
         } else {
-            state.maps[self.cf as usize]
-                .range((Bound::Included(self.lower.clone()), to))
+            state.column_families[self.cf as usize]
+                .range((Bound::Included(self.lower_bound.clone()), to))
                 .rev()
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
-        self.check_current(&state)
+        self.check_current_record(&state)
     }
 
     /// Returns whether the cursor is on a record. Fails if that record is in the simulated bad block.
-    fn check_current(&self, state: &State) -> Result<bool, EngineError> {
-        let Some((key, _)) = &self.current else { return Ok(false) };
-        self.snapshot.check_block(state, self.cf, key)?;
+    fn check_current_record(&self, state: &State) -> Result<bool, EngineError> {
+        let Some((key, _)) = &self.current_record else { return Ok(false) };
+        self.snapshot.check_simulated_corruption(state, self.cf, key)?;
         Ok(true)
     }
 }
 
 impl Cursor for MemoryCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        let from = Bytes::copy_from_slice(key).max(self.lower.clone());
-        self.forward(Bound::Included(from))
+        let from = Bytes::copy_from_slice(key).max(self.lower_bound.clone());
+        self.seek_forward(Bound::Included(from))
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        let to = match &self.upper {
+        let to = match &self.upper_bound {
             Some(upper) if upper.as_ref() <= key => Bound::Excluded(upper.clone()),
             _ => Bound::Included(Bytes::copy_from_slice(key)),
         };
-        self.backward(to)
+        self.seek_backward(to)
     }
 
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
-        self.forward(Bound::Included(self.lower.clone()))
+        self.seek_forward(Bound::Included(self.lower_bound.clone()))
     }
 
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.backward(self.upper())
+        self.seek_backward(self.end_bound())
     }
 
     fn next(&mut self) -> Result<bool, EngineError> {
-        match self.current.take() {
-            Some((key, _)) => self.forward(Bound::Excluded(key)),
+        match self.current_record.take() {
+            Some((key, _)) => self.seek_forward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }
 
     fn prev(&mut self) -> Result<bool, EngineError> {
-        match self.current.take() {
-            Some((key, _)) => self.backward(Bound::Excluded(key)),
+        match self.current_record.take() {
+            Some((key, _)) => self.seek_backward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }
 
     fn key(&self) -> &[u8] {
-        &self.current.as_ref().expect("the cursor stands on a record").0
+        &self.current_record.as_ref().expect("the cursor stands on a record").0
     }
 
     fn value(&self) -> &[u8] {
-        &self.current.as_ref().expect("the cursor stands on a record").1
+        &self.current_record.as_ref().expect("the cursor stands on a record").1
     }
 }
 
@@ -554,8 +575,8 @@ mod tests {
 
     #[test]
     fn passes_the_contract() {
-        super::super::contract::check(&|| Arc::new(MemoryEngine::new()));
-        super::super::contract::check(&|| Arc::new(MemoryEngine::crashable()));
+        super::super::contract::run_contract_tests(&|| Arc::new(MemoryEngine::new()));
+        super::super::contract::run_contract_tests(&|| Arc::new(MemoryEngine::crashable()));
     }
 
     #[test]
@@ -590,6 +611,6 @@ mod tests {
         drop(pinned);
         engine.write(WriteBatch { ops: vec![WriteOp::Delete(Cf::Data, "a".into())] }).unwrap();
         let state = engine.shared.state.read();
-        assert!(state.maps.iter().all(BTreeMap::is_empty) && state.gc_queue.is_empty());
+        assert!(state.column_families.iter().all(BTreeMap::is_empty) && state.gc_queue.is_empty());
     }
 }

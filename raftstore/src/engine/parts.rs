@@ -9,9 +9,9 @@ use super::{Cf, EngineError, Files, Snapshot};
 pub const PART_FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
 /// An exported file is closed when its records reach this size: small enough that a broken transfer costs seconds, and
 /// big enough that a region needs few files.
-const TARGET_PART_BYTES: usize = 8 << 20;
+const TARGET_EXPORT_FILE_BYTES: usize = 8 << 20;
 /// The read size for computing a checksum.
-const BLOCK_BYTES: usize = 1 << 20;
+const CHECKSUM_READ_BYTES: usize = 1 << 20;
 
 /// The description of one file of an exported key range. The file's name is derived from its index in the export
 /// ([`part_name`]).
@@ -37,15 +37,15 @@ pub(super) trait PartWriter {
 }
 
 /// The writer of a new exported file, or the error from creating it.
-type OpenPartResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
+type PartWriterResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
 
 /// Exports `range` of `snapshot` as sorted files. `open` creates the writer for a file name.
-pub(super) fn export<'w>(
+pub(super) fn export_range<'w>(
     files: &dyn Files,
     snapshot: &dyn Snapshot,
     range: &KeyRange,
     folder: &str,
-    open: &mut dyn FnMut(&str) -> OpenPartResult<'w>,
+    open: &mut dyn FnMut(&str) -> PartWriterResult<'w>,
 ) -> Result<Vec<Part>, EngineError> {
     let mut parts = Vec::new();
     for cf in PART_FAMILIES {
@@ -55,7 +55,7 @@ pub(super) fn export<'w>(
             let name = part_name(parts.len());
             let mut writer = open(&name)?;
             let mut bytes = 0;
-            while has_record && bytes < TARGET_PART_BYTES {
+            while has_record && bytes < TARGET_EXPORT_FILE_BYTES {
                 let key = cursor.key();
                 let value = cursor.value();
                 writer.put(key, value)?;
@@ -76,7 +76,7 @@ fn size_and_checksum(files: &dyn Files, folder: &str, file: &str) -> Result<(u64
     let mut hasher = crc32fast::Hasher::new();
     let mut offset = 0;
     loop {
-        let block: Bytes = files.read(folder, file, offset, BLOCK_BYTES)?;
+        let block: Bytes = files.read(folder, file, offset, CHECKSUM_READ_BYTES)?;
         if block.is_empty() {
             return Ok((offset, hasher.finalize()));
         }

@@ -21,8 +21,8 @@ thread_local! {
 /// several regions are then processed as one batch, with one log sync and one message to each peer.
 pub fn together<T>(send: impl FnOnce() -> T) -> T {
     /// A guard that calls the deferred wakers on drop, even if `send` panics.
-    struct WakeGuard;
-    impl Drop for WakeGuard {
+    struct DeferredWakeGuard;
+    impl Drop for DeferredWakeGuard {
         fn drop(&mut self) {
             for wake in DEFERRED_WAKERS.with_borrow_mut(Option::take).unwrap_or_default() {
                 wake();
@@ -34,7 +34,7 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
     let is_outermost = DEFERRED_WAKERS.with_borrow(Option::is_none);
     let _wake_guard = if is_outermost {
         DEFERRED_WAKERS.set(Some(Vec::new()));
-        Some(WakeGuard)
+        Some(DeferredWakeGuard)
     } else {
         None
     };
@@ -65,9 +65,9 @@ pub(crate) enum InboxRejection {
 #[derive(Default)]
 struct Queue {
     events: Vec<Event>,
-    requests: usize,
-    messages: usize,
-    closed: bool,
+    request_count: usize,
+    raft_message_count: usize,
+    is_closed: bool,
 }
 
 /// The queue of events that wait for the store loop.
@@ -85,11 +85,11 @@ impl Inbox {
     /// Sets the callback for when the queue becomes non-empty. Only the first call has an effect.
     pub(crate) fn set_waker(&self, waker: Waker) {
         if self.waker.set(waker).is_ok() && !self.queue.lock().events.is_empty() {
-            self.wake();
+            self.wake_store_loop();
         }
     }
 
-    fn wake(&self) {
+    fn wake_store_loop(&self) {
         if let Some(waker) = self.waker.get() {
             wake_together(waker);
         }
@@ -99,22 +99,22 @@ impl Inbox {
     /// events, such as I/O completions, have no limit.
     pub(crate) fn push(&self, event: Event) -> Result<(), InboxRejection> {
         let mut queue = self.queue.lock();
-        if queue.closed {
+        if queue.is_closed {
             return Err(InboxRejection::Closed);
         }
 
         match &event {
             Event::Propose(_) | Event::Read(..) | Event::Admin(_) => {
-                if queue.requests >= self.limits.inbox_requests {
+                if queue.request_count >= self.limits.inbox_requests {
                     return Err(InboxRejection::Full);
                 }
-                queue.requests += 1;
+                queue.request_count += 1;
             }
             Event::Received(messages) => {
-                if queue.messages + messages.len() > self.limits.inbox_messages {
+                if queue.raft_message_count + messages.len() > self.limits.inbox_messages {
                     return Err(InboxRejection::Full);
                 }
-                queue.messages += messages.len();
+                queue.raft_message_count += messages.len();
             }
             _ => {}
         }
@@ -124,7 +124,7 @@ impl Inbox {
         // The waker may drain the inbox on this thread, so it must run without the lock.
         drop(queue);
         if was_empty {
-            self.wake();
+            self.wake_store_loop();
         }
         Ok(())
     }
@@ -132,15 +132,15 @@ impl Inbox {
     /// Removes and returns all queued events.
     pub(crate) fn drain(&self) -> Vec<Event> {
         let mut queue = self.queue.lock();
-        queue.requests = 0;
-        queue.messages = 0;
+        queue.request_count = 0;
+        queue.raft_message_count = 0;
         std::mem::take(&mut queue.events)
     }
 
     /// Returns the numbers of queued requests and Raft messages.
-    pub(crate) fn lengths(&self) -> (usize, usize) {
+    pub(crate) fn request_and_message_counts(&self) -> (usize, usize) {
         let queue = self.queue.lock();
-        (queue.requests, queue.messages)
+        (queue.request_count, queue.raft_message_count)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -150,6 +150,6 @@ impl Inbox {
     /// Discards the queued events and rejects all further ones.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();
-        *queue = Queue { closed: true, ..Queue::default() };
+        *queue = Queue { is_closed: true, ..Queue::default() };
     }
 }

@@ -25,14 +25,14 @@ use crate::{
     damage::Severity,
     effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
-    metrics::{Metrics, ReplicaSample, SnapshotCounts},
+    metrics::{Metrics, ReplicaGaugeSample, SnapshotCounts},
     region::{ReplicaView, Role, merge::is_newer_epoch, message},
     snapshot::{MAX_INCOMING_SNAPSHOTS, SnapshotReceiver},
     verify::HashedReplica,
 };
 use inbox::InboxRejection;
 pub use inbox::{together, wake_together};
-use shared::ReplicaShared;
+use shared::PublishedReplica;
 pub(crate) use shared::Shared;
 pub use shared::{Leadership, Tenure};
 
@@ -87,7 +87,7 @@ impl StoreHandle {
     /// Takes a current snapshot under the leader lease. `None` without a lease; [`StoreHandle::snapshot`] then asks a
     /// quorum.
     pub fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
-        match self.shared.replicas.with(target.region, |replica| self.snapshot_under_lease(replica, target)) {
+        match self.shared.replicas.with_replica(target.region, |replica| self.snapshot_under_lease(replica, target)) {
             Some(snapshot) => snapshot,
             None => Some(Err(self.no_replica_error(target.region))),
         }
@@ -97,19 +97,19 @@ impl StoreHandle {
     /// error if this replica does not lead `target`.
     fn snapshot_under_lease(
         &self,
-        replica: &ReplicaShared,
+        replica: &PublishedReplica,
         target: &Target,
     ) -> Option<Result<RegionSnapshot, RegionError>> {
         let before = replica.view();
         if let Err(e) = check_leader(&self.shared.config, &before, target) {
             return Some(Err(e));
         }
-        if !self.lease_holds(&before) {
+        if !self.has_valid_lease(&before) {
             return None;
         }
 
         // The applied index is read first, so that the snapshot contains at least the entries up to it.
-        let applied = replica.applied();
+        let applied = replica.applied_index();
         let engine = self.shared.engine.snapshot();
 
         // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
@@ -118,13 +118,13 @@ impl StoreHandle {
         if let Err(e) = check_leader(&self.shared.config, &after, target) {
             return Some(Err(e));
         }
-        if after.term != before.term || !self.lease_holds(&after) {
+        if after.term != before.term || !self.has_valid_lease(&after) {
             return None;
         }
         Some(Ok(RegionSnapshot { engine, region: after.region.clone(), term: after.term, applied }))
     }
 
-    fn lease_holds(&self, view: &ReplicaView) -> bool {
+    fn has_valid_lease(&self, view: &ReplicaView) -> bool {
         let Some(until) = view.lease_until else { return false };
         self.shared.clock.now() < until || self.shared.config.has_planted_bug(Planted::ServeExpiredLease)
     }
@@ -138,18 +138,18 @@ impl StoreHandle {
     /// Returns the region's metadata if this store holds its leader lease, like [`StoreHandle::holds_lease`]. The local
     /// engine then contains all acknowledged writes of the region.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
-        let inspect = |replica: &ReplicaShared| {
+        let inspect = |replica: &PublishedReplica| {
             let view = replica.view();
-            let has_lease = check_leader(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view);
+            let has_lease = check_leader(&self.shared.config, &view, target).is_ok() && self.has_valid_lease(&view);
             has_lease.then(|| view.region.clone())
         };
-        self.shared.replicas.with(target.region, inspect)?
+        self.shared.replicas.with_replica(target.region, inspect)?
     }
 
     /// Ends or postpones the hibernation of a region that this store leads, so that the lease is renewed.
     pub fn keep_awake(&self, target: &Target) {
-        let leads = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target).is_ok();
-        if self.shared.replicas.with(target.region, leads) == Some(true) {
+        let leads = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.view(), target).is_ok();
+        if self.shared.replicas.with_replica(target.region, leads) == Some(true) {
             // A ReadIndex restarts the leader's idle count. Its answer is not needed.
             drop(self.shared.submit_request(|ticket| Event::Read(ticket, *target)));
         }
@@ -168,7 +168,7 @@ impl StoreHandle {
         let target_in_term = Target { term: Some(term), ..*target };
         let answer = match self.shared.submit_request(|ticket| Event::Read(ticket, target_in_term)) {
             Ok(answer) => answer.await,
-            Err(reason) => return Err(rejection_error(reason, target.region)),
+            Err(reason) => return Err(inbox_rejection_error(reason, target.region)),
         };
         match answer {
             Ok(RequestOutcome::Readable(Ok(()))) => {}
@@ -178,12 +178,12 @@ impl StoreHandle {
 
         // A quorum has confirmed the leader. The applied index is read first, so that the snapshot contains at least
         // the entries up to it.
-        let applied = replica.applied();
+        let applied = replica.applied_index();
         let engine = self.shared.engine.snapshot();
 
         // Check that the replica was not destroyed while this call waited. A destroyed replica's last published state
         // could still pass the checks below.
-        let still_exists = self.shared.replicas.is_current(target.region, &replica);
+        let still_exists = self.shared.replicas.is_current_replica(target.region, &replica);
         let view = replica.view();
         check_leader(&self.shared.config, &view, &target_in_term)?;
         if !still_exists {
@@ -194,7 +194,7 @@ impl StoreHandle {
 
     /// Returns since when this store has led the region's keys. A region without a replica here counts as just elected.
     pub fn tenure(&self, region: RegionId) -> Tenure {
-        let tenure = self.shared.replicas.with(region, |replica| replica.tenure.lock().clone());
+        let tenure = self.shared.replicas.with_replica(region, |replica| replica.leader_tenure.lock().clone());
         tenure.unwrap_or_else(|| Tenure { elected_at: Some(self.shared.clock.now()), last_merge: None })
     }
 
@@ -217,38 +217,38 @@ impl StoreHandle {
     /// Returns an engine snapshot for a follower read at the timestamp `ts`. It has every write that is visible at
     /// `ts`, but may lack later ones. Returns `None` unless the replica is known to have caught up to `ts`.
     pub fn past_snapshot(&self, target: &Target, ts: Timestamp) -> Option<RegionSnapshot> {
-        self.replica_snapshot(target, |replica| has_resolved(&self.shared.config, replica, ts))
+        self.follower_read_snapshot(target, |replica| is_resolved_up_to(&self.shared.config, replica, ts))
     }
 
     /// Returns an engine snapshot of the local replica, which need not lead, if it has applied `index`.
     pub fn applied_snapshot(&self, target: &Target, index: LogIndex) -> Option<RegionSnapshot> {
-        self.replica_snapshot(target, |replica| replica.applied() >= index)
+        self.follower_read_snapshot(target, |replica| replica.applied_index() >= index)
     }
 
     /// Takes a snapshot for a follower read. Returns `None` if the local replica is missing, fails `has_caught_up`, has
     /// another epoch, is being merged or installs a Raft snapshot.
-    fn replica_snapshot(
+    fn follower_read_snapshot(
         &self,
         target: &Target,
-        has_caught_up: impl Fn(&ReplicaShared) -> bool,
+        has_caught_up: impl Fn(&PublishedReplica) -> bool,
     ) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view();
         let config = &self.shared.config;
-        if !is_readable(config, &before, target) || !has_caught_up(&replica) {
+        if !can_serve_follower_read(config, &before, target) || !has_caught_up(&replica) {
             return None;
         }
 
-        let applied = replica.applied();
+        let applied = replica.applied_index();
         let engine = self.shared.engine.snapshot();
 
         // Check that the replica was not removed or overwritten by a Raft snapshot while the engine snapshot was taken.
         // Both show in the replica's published state before they change any data.
-        let still_exists = self.shared.replicas.is_current(target.region, &replica);
+        let still_exists = self.shared.replicas.is_current_replica(target.region, &replica);
         let after = replica.view();
         // `restorations` advances whenever the installation of a Raft snapshot starts or ends.
         let is_unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
-        if !still_exists || !is_readable(config, &after, target) || !is_unchanged {
+        if !still_exists || !can_serve_follower_read(config, &after, target) || !is_unchanged {
             return None;
         }
         Some(RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
@@ -258,11 +258,11 @@ impl StoreHandle {
     /// snapshot. A read of a cache must call it before and after it reads.
     pub fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
         let config = &self.shared.config;
-        let inspect = |replica: &ReplicaShared| {
+        let inspect = |replica: &PublishedReplica| {
             let view = replica.view();
-            is_readable(config, &view, target).then(|| (view, replica.applied()))
+            can_serve_follower_read(config, &view, target).then(|| (view, replica.applied_index()))
         };
-        self.shared.replicas.with(target.region, inspect)?
+        self.shared.replicas.with_replica(target.region, inspect)?
     }
 
     /// Returns the regions that this store leads and that are not hibernating. PD's own region is left out.
@@ -281,7 +281,7 @@ impl StoreHandle {
 
     /// Returns the highest timestamp at which [`StoreHandle::past_snapshot`] can read the local replica.
     pub fn resolved(&self, region: RegionId) -> Option<Timestamp> {
-        self.shared.replicas.with(region, |replica| replica.resolved().0)?
+        self.shared.replicas.with_replica(region, |replica| replica.resolved_timestamps().0)?
     }
 
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
@@ -292,14 +292,14 @@ impl StoreHandle {
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let target = *target;
         let ops = batch.ops;
-        let counts = self.shared.metrics.proposals(target.region);
+        let counts = self.shared.metrics.proposal_metrics(target.region);
         let started_at = self.shared.clock.now();
-        let _span = self.shared.metrics.traced_proposals.start(target.region, bytes);
+        let _span = self.shared.metrics.traced_proposals.start_proposal_span(target.region, bytes);
 
         // Queue the proposal for the store loop. If the store stops before it answers, the entry may still commit.
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
         let result = match answer {
-            Err(reason) => Err(rejection_error(reason, target.region).into()),
+            Err(reason) => Err(inbox_rejection_error(reason, target.region).into()),
             Ok(answer) => match answer.await {
                 Ok(RequestOutcome::Proposed(result)) => result,
                 Ok(_) | Err(_) => Err(ProposeError::Unknown("the store stopped".into())),
@@ -308,11 +308,11 @@ impl StoreHandle {
 
         match &result {
             Ok(()) => {
-                counts.applied.inc();
-                counts.seconds.observe(self.shared.clock.now().since(started_at).as_secs_f64());
+                counts.applied_total.inc();
+                counts.latency_seconds.observe(self.shared.clock.now().since(started_at).as_secs_f64());
             }
-            Err(ProposeError::Region(_)) => counts.refused.inc(),
-            Err(ProposeError::Unknown(_)) => counts.unknown.inc(),
+            Err(ProposeError::Region(_)) => counts.refused_total.inc(),
+            Err(ProposeError::Unknown(_)) => counts.unknown_outcome_total.inc(),
         }
         result
     }
@@ -353,8 +353,11 @@ impl StoreHandle {
 
     /// Refuses a request early, by the replica's published state. The store loop checks it again.
     fn check_published_leader(&self, target: &Target) -> Result<(), RegionError> {
-        let check = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
-        self.shared.replicas.with(target.region, check).unwrap_or_else(|| Err(self.no_replica_error(target.region)))
+        let check = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.view(), target);
+        self.shared
+            .replicas
+            .with_replica(target.region, check)
+            .unwrap_or_else(|| Err(self.no_replica_error(target.region)))
     }
 
     /// Sends a split, merge, membership change or leader transfer to the store loop, and waits for its result.
@@ -363,7 +366,7 @@ impl StoreHandle {
 
         let target = *target;
         let reply = self.shared.submit_request(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
-        match reply.map_err(|reason| rejection_error(reason, target.region))?.await {
+        match reply.map_err(|reason| inbox_rejection_error(reason, target.region))?.await {
             Ok(RequestOutcome::Admin(result)) => result,
             Ok(_) | Err(_) => Err(AdminError::Unknown("the store stopped".into())),
         }
@@ -431,16 +434,17 @@ impl StoreHandle {
 
     /// Returns the store's metrics, after updating the gauges.
     pub fn metrics(&self) -> &Metrics {
-        let sample = |status: &ReplicaStatus| ReplicaSample {
+        let sample = |status: &ReplicaStatus| ReplicaGaugeSample {
             region: status.view.region.id,
             is_leader: status.view.role == Role::Leader,
-            hibernating: status.view.asleep,
-            unapplied: status.committed.0.saturating_sub(status.applied.0),
+            is_hibernating: status.view.asleep,
+            unapplied_entries: status.committed.0.saturating_sub(status.applied.0),
         };
         let replicas: Vec<_> = self.statuses().iter().map(sample).collect();
 
-        let (requests, messages) = self.shared.inbox.lengths();
-        let queues = [("requests", requests), ("messages", messages), ("unanswered", self.shared.pending_count())];
+        let (requests, messages) = self.shared.inbox.request_and_message_counts();
+        let queues =
+            [("requests", requests), ("messages", messages), ("unanswered", self.shared.pending_request_count())];
         self.shared.metrics.update_gauges(&replicas, &queues);
         &self.shared.metrics
     }
@@ -462,7 +466,7 @@ impl StoreHandle {
     }
 
     /// Returns the metrics without updating the gauges, for the store's own threads to count into.
-    pub(crate) fn counters(&self) -> &Metrics {
+    pub(crate) fn metrics_without_refresh(&self) -> &Metrics {
         &self.shared.metrics
     }
 
@@ -480,7 +484,7 @@ impl StoreHandle {
     /// Like [`StoreHandle::transfer_leader`], but at any epoch and without waiting for the result. Does nothing if this
     /// replica is not the leader.
     pub fn transfer(&self, region: RegionId, to: StoreId) {
-        let epoch = self.shared.replicas.with(region, |replica| replica.view().region.epoch);
+        let epoch = self.shared.replicas.with_replica(region, |replica| replica.view().region.epoch);
         if let Some(epoch) = epoch {
             let target = Target { region, epoch, term: None };
             let change = AdminChange::Transfer(to);
@@ -508,12 +512,12 @@ impl StoreHandle {
     /// Returns how full the store's disk is. Unless the result is `Enough`, the store hands its leaders to other stores
     /// where it can.
     pub fn disk_room(&self) -> DiskRoom {
-        DiskRoom::try_from(self.shared.metrics.disk_room.get() as i32).unwrap_or_default()
+        DiskRoom::try_from(self.shared.metrics.disk_space_level.get() as i32).unwrap_or_default()
     }
 
     /// All replicas of the store, by region id.
     pub fn statuses(&self) -> Vec<ReplicaStatus> {
-        self.shared.replicas.all().iter().map(|replica| status(replica)).collect()
+        self.shared.replicas.all_replicas().iter().map(|replica| replica_status(replica)).collect()
     }
 
     /// Returns the current status of all replicas, and then takes an engine snapshot. It neither checks leader leases
@@ -531,7 +535,7 @@ impl StoreHandle {
 
     /// Returns the last published state of all replicas, by region id. It is cheaper than [`StoreHandle::statuses`].
     pub fn views(&self) -> Vec<Arc<ReplicaView>> {
-        self.shared.replicas.all().iter().map(|replica| replica.view()).collect()
+        self.shared.replicas.all_replicas().iter().map(|replica| replica.view()).collect()
     }
 
     /// Takes a snapshot of the state engine, without checking any region's leadership.
@@ -551,7 +555,7 @@ impl StoreHandle {
 
     /// Returns the status of the region's local replica, if there is one.
     pub fn status(&self, region: RegionId) -> Option<ReplicaStatus> {
-        self.shared.replicas.with(region, status)
+        self.shared.replicas.with_replica(region, replica_status)
     }
 
     /// Returns a counter that grows whenever a replica's status changes. While it stays the same, callers need not call
@@ -569,7 +573,7 @@ impl StoreHandle {
     /// Subscribes to a region's leadership as the local replica sees it; without a replica, no leader is shown. Meant
     /// for a few regions only, because subscriptions are never removed.
     pub fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
-        self.shared.replicas.watch(region)
+        self.shared.replicas.watch_leadership(region)
     }
 
     // The methods below are for the code that runs the store: the production threads, or the simulator.
@@ -623,7 +627,7 @@ impl StoreHandle {
         if let Some(score) = effects.slow_score {
             self.shared.metrics.slow_score.set(score.into());
         }
-        self.shared.metrics.disk_room.set(effects.room as i64);
+        self.shared.metrics.disk_space_level.set(effects.room as i64);
         if let Some(region) = effects.lost_log {
             let reason = format!("the log of {region} lacks entries that it has acknowledged: the files are outdated");
             self.damage().report(Severity::LostWrites, &reason);
@@ -633,23 +637,23 @@ impl StoreHandle {
     /// Returns the error for a request to a region that has no replica here. If the region was merged into a local one,
     /// the error points the client to that region. Otherwise it is RegionNotFound.
     fn no_replica_error(&self, region: RegionId) -> RegionError {
-        match self.shared.replicas.surviving_replica(region) {
+        match self.shared.replicas.merge_target_replica(region) {
             Some(merge_target) => merge_target.view().epoch_mismatch(),
             None => RegionError::region_not_found(region),
         }
     }
 }
 
-fn status(replica: &ReplicaShared) -> ReplicaStatus {
+fn replica_status(replica: &PublishedReplica) -> ReplicaStatus {
     ReplicaStatus {
         view: replica.view(),
-        applied: replica.applied(),
-        committed: replica.committed(),
-        progress: replica.progress(),
+        applied: replica.applied_index(),
+        committed: replica.commit_index(),
+        progress: replica.peer_progress(),
     }
 }
 
-fn rejection_error(reason: InboxRejection, region: RegionId) -> RegionError {
+fn inbox_rejection_error(reason: InboxRejection, region: RegionId) -> RegionError {
     match reason {
         InboxRejection::Full => RegionError::server_busy("the store's inbox", BUSY_BACKOFF_MS),
         InboxRejection::Closed => RegionError::region_not_found(region),
@@ -657,7 +661,7 @@ fn rejection_error(reason: InboxRejection, region: RegionId) -> RegionError {
 }
 
 /// Returns whether a replica has the target's epoch, and is neither being merged nor installing a snapshot.
-fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> bool {
+fn can_serve_follower_read(config: &StoreConfig, view: &ReplicaView, target: &Target) -> bool {
     view.region.epoch == target.epoch
         && (!view.merging || config.has_planted_bug(Planted::ResolveMerging))
         // `restorations` is odd while a Raft snapshot is being installed.
@@ -665,8 +669,8 @@ fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> boo
 }
 
 /// Returns whether a replica is known to have applied every write that is visible at `ts`.
-fn has_resolved(config: &StoreConfig, replica: &ReplicaShared, ts: Timestamp) -> bool {
-    let (readable, latest) = replica.resolved();
+fn is_resolved_up_to(config: &StoreConfig, replica: &PublishedReplica, ts: Timestamp) -> bool {
+    let (readable, latest) = replica.resolved_timestamps();
     let up_to = if config.has_planted_bug(Planted::ReadUnapplied) { latest } else { readable };
     up_to.is_some_and(|up_to| ts <= up_to)
 }

@@ -94,73 +94,73 @@ impl Tenure {
 }
 
 /// The published state of one replica.
-pub(crate) struct ReplicaShared {
+pub(crate) struct PublishedReplica {
     /// The replica's last published state. It uses a lock and not an `ArcSwap`, because it is replaced at every lease
     /// renewal, and `ArcSwap` writes get slow with one thread per SQL session.
     view: RwLock<Arc<ReplicaView>>,
     /// The channel that notifies subscribers of this region's leader changes. It is unset until the first subscription,
     /// and outlives the replica.
-    leadership: OnceLock<watch::Sender<Leadership>>,
+    leadership_sender: OnceLock<watch::Sender<Leadership>>,
     /// Notified when the view or the applied index changes, or the replica is removed.
-    changed: Notify,
-    applied: AtomicU64,
-    committed: AtomicU64,
-    progress: Mutex<Vec<PeerProgress>>,
+    change_notifier: Notify,
+    applied_index: AtomicU64,
+    commit_index: AtomicU64,
+    peer_progress: Mutex<Vec<PeerProgress>>,
     /// Updated before `view`, so that it is never older than a snapshot of the region.
-    pub(super) tenure: Mutex<Tenure>,
-    resolved: Mutex<ResolvedTsState>,
+    pub(super) leader_tenure: Mutex<Tenure>,
+    resolved_ts: Mutex<ResolvedTsState>,
 }
 
-impl ReplicaShared {
+impl PublishedReplica {
     /// Returns the replica's last published state.
     pub(crate) fn view(&self) -> Arc<ReplicaView> {
         Arc::clone(&self.view.read())
     }
 
     fn new(observation: ReplicaObservation) -> Self {
-        ReplicaShared {
+        PublishedReplica {
             view: Arc::new(observation.view).into(),
-            leadership: OnceLock::new(),
-            changed: Notify::new(),
-            applied: AtomicU64::new(observation.applied.0),
-            committed: AtomicU64::new(observation.committed.0),
-            progress: Mutex::new(observation.progress),
-            tenure: Mutex::default(),
-            resolved: Mutex::default(),
+            leadership_sender: OnceLock::new(),
+            change_notifier: Notify::new(),
+            applied_index: AtomicU64::new(observation.applied.0),
+            commit_index: AtomicU64::new(observation.committed.0),
+            peer_progress: Mutex::new(observation.progress),
+            leader_tenure: Mutex::default(),
+            resolved_ts: Mutex::default(),
         }
     }
 
     /// Returns two resolved timestamps: the highest at which this replica can serve follower reads, and the latest that
     /// the leader has announced.
-    pub(crate) fn resolved(&self) -> (Option<Timestamp>, Option<Timestamp>) {
+    pub(crate) fn resolved_timestamps(&self) -> (Option<Timestamp>, Option<Timestamp>) {
         let epoch = self.view().region.epoch;
-        let applied = self.applied();
-        let mut resolved = self.resolved.lock();
+        let applied = self.applied_index();
+        let mut resolved = self.resolved_ts.lock();
         (resolved.readable(epoch, applied), resolved.latest())
     }
 
     /// Returns every peer's replication progress, if this replica is the leader.
-    pub(crate) fn progress(&self) -> Vec<PeerProgress> {
-        self.progress.lock().clone()
+    pub(crate) fn peer_progress(&self) -> Vec<PeerProgress> {
+        self.peer_progress.lock().clone()
     }
 
     /// Returns the replica's last published applied index. The real one may already be higher.
-    pub(crate) fn applied(&self) -> LogIndex {
-        LogIndex(self.applied.load(Ordering::Acquire))
+    pub(crate) fn applied_index(&self) -> LogIndex {
+        LogIndex(self.applied_index.load(Ordering::Acquire))
     }
 
     /// Returns the replica's last published commit index. The real one may already be higher.
-    pub(crate) fn committed(&self) -> LogIndex {
-        LogIndex(self.committed.load(Ordering::Acquire))
+    pub(crate) fn commit_index(&self) -> LogIndex {
+        LogIndex(self.commit_index.load(Ordering::Acquire))
     }
 
     /// Publishes the replica's state after a batch of events, before the resulting messages are sent. Returns whether
     /// anything other than the lease changed.
     fn publish(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
-        let applied_changed = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
-        let committed_changed = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0;
+        let applied_changed = self.applied_index.swap(applied.0, Ordering::AcqRel) != applied.0;
+        let committed_changed = self.commit_index.swap(committed.0, Ordering::AcqRel) != committed.0;
         let progress_changed = {
-            let mut published_progress = self.progress.lock();
+            let mut published_progress = self.peer_progress.lock();
             let differs = *published_progress != progress;
             *published_progress = progress;
             differs
@@ -170,16 +170,16 @@ impl ReplicaShared {
         let before = self.view();
         if *before == view {
             if applied_changed {
-                self.changed.notify_waiters();
+                self.change_notifier.notify_waiters();
             }
             return log_changed;
         }
 
         let view = Arc::new(view);
         *self.view.write() = view.clone();
-        self.changed.notify_waiters();
-        if let Some(sender) = self.leadership.get() {
-            self.notify_watchers(sender);
+        self.change_notifier.notify_waiters();
+        if let Some(sender) = self.leadership_sender.get() {
+            self.notify_leadership_watchers(sender);
         }
 
         // Compare the views with the lease left out, because it is renewed constantly.
@@ -188,7 +188,7 @@ impl ReplicaShared {
 
     /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
     /// concurrent calls cannot leave an older value in the channel.
-    fn notify_watchers(&self, sender: &watch::Sender<Leadership>) {
+    fn notify_leadership_watchers(&self, sender: &watch::Sender<Leadership>) {
         send_leadership(sender, || Leadership::from(&*self.view()));
     }
 }
@@ -204,16 +204,16 @@ fn send_leadership(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> 
 /// one shard, which has about 160 entries with 10,000 regions.
 const SHARD_COUNT: usize = 64;
 
-type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
+type ReplicaMapShard = BTreeMap<RegionId, Arc<PublishedReplica>>;
 
 /// All replicas of a store, by region.
 pub(crate) struct ReplicaRegistry {
-    shards: [ArcSwap<Shard>; SHARD_COUNT],
+    shards: [ArcSwap<ReplicaMapShard>; SHARD_COUNT],
     /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
     leadership_watches: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
     /// Maps each region that was merged away since the store started to the region that took it over. Used to redirect
     /// requests.
-    merged_into: Mutex<BTreeMap<RegionId, RegionId>>,
+    merge_targets_by_source: Mutex<BTreeMap<RegionId, RegionId>>,
     /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
     change_count: AtomicU64,
     /// The regions that this store leads and that are not hibernating.
@@ -222,20 +222,20 @@ pub(crate) struct ReplicaRegistry {
 
 impl ReplicaRegistry {
     fn new(observations: Vec<ReplicaObservation>) -> Self {
-        let mut shards: [Shard; SHARD_COUNT] = std::array::from_fn(|_| Shard::new());
+        let mut shards: [ReplicaMapShard; SHARD_COUNT] = std::array::from_fn(|_| ReplicaMapShard::new());
         let mut awake_leader_region_ids = BTreeSet::new();
         for observation in observations {
             let id = observation.view.region.id;
             if is_awake_leader(&observation.view) {
                 awake_leader_region_ids.insert(id);
             }
-            shards[shard(id)].insert(id, Arc::new(ReplicaShared::new(observation)));
+            shards[shard_index(id)].insert(id, Arc::new(PublishedReplica::new(observation)));
         }
 
         ReplicaRegistry {
             shards: shards.map(ArcSwap::from_pointee),
             leadership_watches: Mutex::default(),
-            merged_into: Mutex::default(),
+            merge_targets_by_source: Mutex::default(),
             change_count: AtomicU64::new(1),
             awake_leader_region_ids: Mutex::new(awake_leader_region_ids),
         }
@@ -245,31 +245,31 @@ impl ReplicaRegistry {
     pub(crate) fn awake_leader_regions(&self) -> Vec<Arc<Region>> {
         let ids: Vec<RegionId> =
             self.awake_leader_region_ids.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
-        ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view().region.clone())).collect()
+        ids.into_iter().filter_map(|id| self.with_replica(id, |replica| replica.view().region.clone())).collect()
     }
 
     /// Records a resolved timestamp that the region's leader has announced.
     pub(crate) fn record_resolved_ts(&self, region: RegionId, mark: ResolvedTsMark) {
-        self.with(region, |replica| replica.resolved.lock().record(mark, replica.applied()));
+        self.with_replica(region, |replica| replica.resolved_ts.lock().record(mark, replica.applied_index()));
     }
 
     /// Calls `inspect` on the region's replica; `None` if the store has none.
-    pub(crate) fn with<T>(&self, region: RegionId, inspect: impl FnOnce(&ReplicaShared) -> T) -> Option<T> {
-        self.shards[shard(region)].load().get(&region).map(|replica| inspect(replica))
+    pub(crate) fn with_replica<T>(&self, region: RegionId, inspect: impl FnOnce(&PublishedReplica) -> T) -> Option<T> {
+        self.shards[shard_index(region)].load().get(&region).map(|replica| inspect(replica))
     }
 
     /// Returns the region's replica as an `Arc`, which can be held across an `await`.
-    pub(crate) fn get(&self, region: RegionId) -> Option<Arc<ReplicaShared>> {
-        self.shards[shard(region)].load().get(&region).cloned()
+    pub(crate) fn get(&self, region: RegionId) -> Option<Arc<PublishedReplica>> {
+        self.shards[shard_index(region)].load().get(&region).cloned()
     }
 
     /// Returns whether `replica` is still the region's replica, and has been neither removed nor replaced.
-    pub(crate) fn is_current(&self, region: RegionId, replica: &Arc<ReplicaShared>) -> bool {
+    pub(crate) fn is_current_replica(&self, region: RegionId, replica: &Arc<PublishedReplica>) -> bool {
         self.get(region).is_some_and(|current| Arc::ptr_eq(&current, replica))
     }
 
     /// Returns all replicas, sorted by region id.
-    pub(crate) fn all(&self) -> Vec<Arc<ReplicaShared>> {
+    pub(crate) fn all_replicas(&self) -> Vec<Arc<PublishedReplica>> {
         let mut all = Vec::new();
         for shard in &self.shards {
             all.extend(shard.load().iter().map(|(id, replica)| (*id, replica.clone())));
@@ -294,7 +294,7 @@ impl ReplicaRegistry {
 
         // The tenure comes first, so that no reader sees a new leader with its old tenure.
         let before = replica.view();
-        replica.tenure.lock().update(Some(&before), &observation.view, clock);
+        replica.leader_tenure.lock().update(Some(&before), &observation.view, clock);
 
         let is_led_awake = is_awake_leader(&observation.view);
         if is_led_awake != is_awake_leader(&before) {
@@ -321,24 +321,24 @@ impl ReplicaRegistry {
             self.awake_leader_region_ids.lock().insert(region);
         }
 
-        // The lock is held until the replica is in its shard, so that a concurrent `watch` cannot miss it.
+        // The lock is held until the replica is in its shard, so that a concurrent `watch_leadership` cannot miss it.
         let watches = self.leadership_watches.lock();
-        let replica = ReplicaShared::new(observation);
-        replica.tenure.lock().update(None, &replica.view(), clock);
+        let replica = PublishedReplica::new(observation);
+        replica.leader_tenure.lock().update(None, &replica.view(), clock);
         if let Some(sender) = watches.get(&region) {
-            replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
+            replica.notify_leadership_watchers(replica.leadership_sender.get_or_init(|| sender.clone()));
         }
         self.update_shard(region, |shard| shard.insert(region, Arc::new(replica)));
     }
 
     /// Records that `source` was merged into `target`.
     pub(crate) fn record_merge(&self, source: RegionId, target: RegionId) {
-        self.merged_into.lock().insert(source, target);
+        self.merge_targets_by_source.lock().insert(source, target);
     }
 
     /// Returns the local replica of the region that `region` was merged into, following chains of merges.
-    pub(crate) fn surviving_replica(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
-        let merged_into = self.merged_into.lock();
+    pub(crate) fn merge_target_replica(&self, mut region: RegionId) -> Option<Arc<PublishedReplica>> {
+        let merged_into = self.merge_targets_by_source.lock();
         while let Some(target) = merged_into.get(&region) {
             region = *target;
             if let Some(replica) = self.get(region) {
@@ -352,11 +352,11 @@ impl ReplicaRegistry {
     pub(crate) async fn wait_until(&self, region: RegionId, condition: impl Fn(&ReplicaView, LogIndex) -> bool) {
         while let Some(replica) = self.get(region) {
             // Register before the check, so that a change in between is not missed.
-            let mut changed = pin!(replica.changed.notified());
+            let mut changed = pin!(replica.change_notifier.notified());
             changed.as_mut().enable();
 
-            let still_exists = self.is_current(region, &replica);
-            if condition(&replica.view(), replica.applied()) || !still_exists {
+            let still_exists = self.is_current_replica(region, &replica);
+            if condition(&replica.view(), replica.applied_index()) || !still_exists {
                 return;
             }
             changed.await;
@@ -371,7 +371,7 @@ impl ReplicaRegistry {
         self.update_shard(region, |shard| shard.remove(&region));
 
         if let Some(replica) = &removed {
-            replica.changed.notify_waiters();
+            replica.change_notifier.notify_waiters();
         }
         if let Some(sender) = watches.get(&region) {
             send_leadership(sender, || Leadership::NONE);
@@ -379,16 +379,20 @@ impl ReplicaRegistry {
     }
 
     /// Applies `change` to a copy of the region's shard and swaps that in, so that readers need no lock.
-    fn update_shard(&self, region: RegionId, change: impl FnOnce(&mut Shard) -> Option<Arc<ReplicaShared>>) {
-        let slot = &self.shards[shard(region)];
-        let mut copy = Shard::clone(&slot.load());
+    fn update_shard(
+        &self,
+        region: RegionId,
+        change: impl FnOnce(&mut ReplicaMapShard) -> Option<Arc<PublishedReplica>>,
+    ) {
+        let slot = &self.shards[shard_index(region)];
+        let mut copy = ReplicaMapShard::clone(&slot.load());
         change(&mut copy);
         slot.store(Arc::new(copy));
         self.bump_change_count();
     }
 
     /// Subscribes to a region's leadership as its local replica sees it, even if that replica does not exist yet.
-    pub(crate) fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
+    pub(crate) fn watch_leadership(&self, region: RegionId) -> watch::Receiver<Leadership> {
         let mut watches = self.leadership_watches.lock();
         let replica = self.get(region);
         let current = replica.as_ref().map_or(Leadership::NONE, |replica| Leadership::from(&*replica.view()));
@@ -396,7 +400,7 @@ impl ReplicaRegistry {
         if let Some(replica) = replica {
             // Publish the leadership once more, in case it changed after `current` was read and before the replica had
             // the sender.
-            replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
+            replica.notify_leadership_watchers(replica.leadership_sender.get_or_init(|| sender.clone()));
         }
         sender.subscribe()
     }
@@ -406,7 +410,7 @@ fn is_awake_leader(view: &ReplicaView) -> bool {
     view.role == Role::Leader && !view.asleep
 }
 
-fn shard(region: RegionId) -> usize {
+fn shard_index(region: RegionId) -> usize {
     region.0 as usize % SHARD_COUNT
 }
 
@@ -417,7 +421,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn MonotonicClock>,
     pub(crate) inbox: Inbox,
     pub(crate) replicas: ReplicaRegistry,
-    pending_requests: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
+    reply_senders: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
     pub(crate) next_request_id: AtomicU64,
     /// The number of snapshots being received.
     pub(crate) incoming_snapshot_count: AtomicUsize,
@@ -425,7 +429,7 @@ pub(crate) struct Shared {
     /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
     pub(crate) recent_hashes: RecentHashes,
     /// The term and the time of the first recent read of each region that the engine has failed.
-    pub(crate) failed_reads: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
+    pub(crate) failed_reads_by_region: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
 }
 
 impl Shared {
@@ -439,12 +443,12 @@ impl Shared {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
             recent_hashes: RecentHashes::default(),
-            failed_reads: Mutex::default(),
+            failed_reads_by_region: Mutex::default(),
             config,
             engine,
             clock,
             replicas: ReplicaRegistry::new(replicas),
-            pending_requests: Mutex::default(),
+            reply_senders: Mutex::default(),
             next_request_id: AtomicU64::new(1),
             incoming_snapshot_count: AtomicUsize::new(0),
         }
@@ -458,17 +462,17 @@ impl Shared {
         let ticket = RequestId(self.next_request_id.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
         // The answer may come before `push` returns, so its sender is registered first.
-        self.pending_requests.lock().insert(ticket, sender);
+        self.reply_senders.lock().insert(ticket, sender);
         if let Err(reason) = self.inbox.push(event(ticket)) {
-            self.pending_requests.lock().remove(&ticket);
+            self.reply_senders.lock().remove(&ticket);
             return Err(reason);
         }
         Ok(receiver)
     }
 
     /// Returns the number of pending requests.
-    pub(crate) fn pending_count(&self) -> usize {
-        self.pending_requests.lock().len()
+    pub(crate) fn pending_request_count(&self) -> usize {
+        self.reply_senders.lock().len()
     }
 
     /// Delivers answers to their waiting callers.
@@ -479,7 +483,7 @@ impl Shared {
 
         // The callers are woken after the lock is released.
         let senders: Vec<_> = {
-            let mut waiting = self.pending_requests.lock();
+            let mut waiting = self.reply_senders.lock();
             replies.into_iter().filter_map(|(ticket, answer)| Some((waiting.remove(&ticket)?, answer))).collect()
         };
         for (sender, answer) in senders {
@@ -491,6 +495,6 @@ impl Shared {
     /// Closes the inbox and fails all pending requests, whose outcome is then unknown.
     pub(crate) fn close(&self) {
         self.inbox.close();
-        self.pending_requests.lock().clear();
+        self.reply_senders.lock().clear();
     }
 }

@@ -14,7 +14,7 @@ use std::{
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use rustix::{fs::FallocateFlags, io::Errno};
 
-use crate::engine::ledger::{SyncLedger, sync_parent};
+use crate::engine::ledger::{SyncLedger, sync_parent_directory};
 
 /// raft-engine's access to its files. Without a ledger it is plain file I/O.
 pub(super) struct LogFileSystem(pub(super) Option<Arc<SyncLedger>>);
@@ -24,8 +24,8 @@ pub(super) struct LogFile {
     path: PathBuf,
     file: File,
     /// The end of the last write. The file may be longer, because it is preallocated or recycled.
-    write_end: AtomicU64,
-    ledger: Option<Arc<SyncLedger>>,
+    write_end_offset: AtomicU64,
+    sync_ledger: Option<Arc<SyncLedger>>,
 }
 
 /// A position in a [`LogFile`], from which raft-engine reads or writes.
@@ -37,12 +37,12 @@ pub(super) struct LogCursor {
 impl LogFileSystem {
     fn open_with(&self, path: &Path, options: &mut OpenOptions) -> io::Result<LogFile> {
         let file = options.read(true).open(path)?;
-        Ok(LogFile { path: path.into(), file, write_end: AtomicU64::new(0), ledger: self.0.clone() })
+        Ok(LogFile { path: path.into(), file, write_end_offset: AtomicU64::new(0), sync_ledger: self.0.clone() })
     }
 
     fn remove_from_ledger(&self, path: &Path) -> io::Result<()> {
         let Some(ledger) = &self.0 else { return Ok(()) };
-        ledger.remove_entry(path)
+        ledger.remove_file_entry(path)
     }
 }
 
@@ -54,14 +54,14 @@ impl FileSystem for LogFileSystem {
     // `create` and `rename` sync the directory, because the ledger must not name a file that a power loss can undo.
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
         let file = self.open_with(path.as_ref(), OpenOptions::new().write(true).create(true).truncate(false))?;
-        sync_parent(path.as_ref())?;
+        sync_parent_directory(path.as_ref())?;
         Ok(file)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
         self.remove_from_ledger(from.as_ref())?;
         fs::rename(from, to.as_ref())?;
-        sync_parent(to.as_ref())
+        sync_parent_directory(to.as_ref())
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
@@ -87,14 +87,14 @@ impl Handle for LogFile {
     /// was synced.
     fn truncate(&self, offset: usize) -> io::Result<()> {
         let offset = offset as u64;
-        let synced = self.ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
+        let synced = self.sync_ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
         if offset < synced {
             let path = self.path.display();
             let defect = format!("{path} has a bad record at byte {offset}, but {synced} bytes were synced");
             return Err(io::Error::new(ErrorKind::InvalidData, defect));
         }
 
-        self.write_end.fetch_min(offset, Ordering::AcqRel);
+        self.write_end_offset.fetch_min(offset, Ordering::AcqRel);
         self.file.set_len(offset)
     }
 
@@ -104,11 +104,11 @@ impl Handle for LogFile {
 
     fn sync(&self) -> io::Result<()> {
         // The end is read first, because the sync need not cover a write that comes during it.
-        let end = self.write_end.load(Ordering::Acquire);
+        let end = self.write_end_offset.load(Ordering::Acquire);
         self.file.sync_data()?;
 
-        let Some(ledger) = &self.ledger else { return Ok(()) };
-        ledger.record(&self.path, &self.file, end)
+        let Some(ledger) = &self.sync_ledger else { return Ok(()) };
+        ledger.record_synced_prefix(&self.path, &self.file, end)
     }
 }
 
@@ -124,7 +124,7 @@ impl Write for LogCursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.file.write_all_at(bytes, self.offset)?;
         self.offset += bytes.len() as u64;
-        self.file.write_end.store(self.offset, Ordering::Release);
+        self.file.write_end_offset.store(self.offset, Ordering::Release);
         Ok(bytes.len())
     }
 
@@ -162,7 +162,7 @@ impl WriteExt for LogCursor {
 
 /// Returns the defect of the first file in `directory` that is missing or shorter than its synced length.
 pub(super) fn find_truncated_file(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
-    for expected in ledger.files_in(directory) {
+    for expected in ledger.synced_files_in(directory) {
         let path = expected.path.display();
         match fs::metadata(&expected.path).map(|metadata| metadata.len()) {
             Ok(bytes) if bytes >= expected.bytes => {}
@@ -183,7 +183,7 @@ pub(super) fn record_recovered_files(ledger: &SyncLedger, directory: &Path) -> i
         if path.extension().is_some_and(|extension| extension == "raftlog" || extension == "rewrite") {
             let file = File::open(&path)?;
             file.sync_data()?;
-            ledger.record(&path, &file, file.metadata()?.len())?;
+            ledger.record_synced_prefix(&path, &file, file.metadata()?.len())?;
         }
     }
     Ok(())

@@ -34,9 +34,9 @@ const HARD_STATE_KEY: &[u8] = b"h";
 const TRUNCATED_STATE_KEY: &[u8] = b"t";
 
 /// A region id for records that belong to no region; real ids start at 1.
-const NO_REGION: u64 = 0;
+const PLACEHOLDER_REGION_ID: u64 = 0;
 /// Key of the dummy record that forces a sync when there is nothing else to write.
-const FORCE_SYNC_KEY: &[u8] = b"s";
+const FSYNC_DUMMY_RECORD_KEY: &[u8] = b"s";
 
 /// Tells raft-engine where an entry keeps its index.
 struct EntryMessageExt;
@@ -96,13 +96,13 @@ impl FileLog {
         let files = Arc::new(LogFileSystem(ledger.clone()));
         // raft-engine panics at records that do not fit together, but also at some errors of the operating system.
         let after_panic = |message: &str| {
-            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.files_in(directory));
+            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.synced_files_in(directory));
             let defect = synced_files.find_map(|file| file.defect(&mut |_| {}).ok()?);
             defect.map_or_else(|| LogError::Io(format!("{path}: {message}")), LogError::Corrupt)
         };
         let engine = std::panic::catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files)))
             .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
-            .map_err(|error| match log_error(error) {
+            .map_err(|error| match convert_engine_error(error) {
                 LogError::Corrupt(defect) => LogError::Corrupt(format!("{path}: {defect}")),
                 error => LogError::Directory(format!("can't open the Raft log in {path}: {error}")),
             })?;
@@ -114,21 +114,21 @@ impl FileLog {
     }
 
     /// Converts an error of a read, and reports it if it is damage.
-    fn read_error(&self, error: raft_engine::Error) -> LogError {
-        let error = log_error(error);
+    fn convert_read_error(&self, error: raft_engine::Error) -> LogError {
+        let error = convert_engine_error(error);
         if matches!(error, LogError::Corrupt(_)) {
             self.damage.report(Severity::LostWrites, &error.to_string());
         }
         error
     }
 
-    fn truncated(&self, region: RegionId) -> Result<Option<Position>, LogError> {
+    fn read_truncated_position(&self, region: RegionId) -> Result<Option<Position>, LogError> {
         let Some(bytes) = self.engine.get(region.0, TRUNCATED_STATE_KEY) else { return Ok(None) };
         keys::decode_position(&bytes).map(Some).map_err(|e| LogError::Corrupt(format!("{region}: {e}")))
     }
 }
 
-fn log_error(error: raft_engine::Error) -> LogError {
+fn convert_engine_error(error: raft_engine::Error) -> LogError {
     match error {
         raft_engine::Error::Corruption(text) => LogError::Corrupt(text),
         raft_engine::Error::Io(error) if error.kind() == ErrorKind::InvalidData => LogError::Corrupt(error.to_string()),
@@ -142,32 +142,32 @@ fn log_error(error: raft_engine::Error) -> LogError {
 /// Runs a write or sync, and converts the panic of raft-engine 0.4 on a failed sync into an error.
 fn catch_sync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
     match std::panic::catch_unwind(AssertUnwindSafe(write)) {
-        Ok(written) => written.map(drop).map_err(log_error),
+        Ok(written) => written.map(drop).map_err(convert_engine_error),
         Err(panic) => Err(LogError::Io(format!("the disk did not take it: {}", crate::driver::panic_message(&*panic)))),
     }
 }
 
 /// Adds one region's log changes to a raft-engine batch, in the order in which they must take effect.
-fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatch) -> Result<(), LogError> {
+fn add_to_log_batch(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatch) -> Result<(), LogError> {
     let encode_position = |position: Position| keys::encode_position(position).to_vec();
     if change.removed {
         batch.add_command(region.0, Command::Clean);
         // The new log starts at `truncated`; the change's entries follow it.
         if let Some(start) = change.truncated {
-            batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(start)).map_err(log_error)?;
+            batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(start)).map_err(convert_engine_error)?;
         }
     }
 
     if !change.entries.is_empty() {
-        batch.add_entries::<EntryMessageExt>(region.0, &change.entries).map_err(log_error)?;
+        batch.add_entries::<EntryMessageExt>(region.0, &change.entries).map_err(convert_engine_error)?;
     }
     if let Some(hard_state) = &change.hard_state {
-        batch.put_message(region.0, HARD_STATE_KEY.to_vec(), hard_state).map_err(log_error)?;
+        batch.put_message(region.0, HARD_STATE_KEY.to_vec(), hard_state).map_err(convert_engine_error)?;
     }
     if !change.removed
         && let Some(truncated) = change.truncated
     {
-        batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(truncated)).map_err(log_error)?;
+        batch.put(region.0, TRUNCATED_STATE_KEY.to_vec(), encode_position(truncated)).map_err(convert_engine_error)?;
         // `Compact` drops the entries below its index, and the truncated entry itself must go too.
         batch.add_command(region.0, Command::Compact { index: truncated.index.0 + 1 });
     }
@@ -177,17 +177,18 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
 impl LogEngine for FileLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         // Every log has a truncation point, the position before its first entry. Without one there is no log.
-        let Some(truncated) = self.truncated(region)? else { return Ok(None) };
+        let Some(truncated) = self.read_truncated_position(region)? else { return Ok(None) };
         let hard_state = self
             .engine
             .get_message::<HardState>(region.0, HARD_STATE_KEY)
-            .map_err(log_error)?
+            .map_err(convert_engine_error)?
             .ok_or_else(|| LogError::Corrupt(format!("{region}: no hard state")))?;
 
         let last = match self.engine.last_index(region.0).filter(|&last| last > truncated.index.0) {
             None => truncated,
             Some(last) => {
-                let entry = self.engine.get_entry::<EntryMessageExt>(region.0, last).map_err(|e| self.read_error(e))?;
+                let entry =
+                    self.engine.get_entry::<EntryMessageExt>(region.0, last).map_err(|e| self.convert_read_error(e))?;
                 let entry = entry.ok_or_else(|| LogError::Corrupt(format!("{region}: last entry {last} is gone")))?;
                 Position { index: LogIndex(last), term: Term(entry.term) }
             }
@@ -198,8 +199,9 @@ impl LogEngine for FileLog {
     fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
         let mut hard_states = BTreeMap::new();
         for region in self.engine.raft_groups().into_iter().map(RegionId) {
-            if self.truncated(region)?.is_none()
-                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE_KEY).map_err(log_error)?
+            if self.read_truncated_position(region)?.is_none()
+                && let Some(hard_state) =
+                    self.engine.get_message(region.0, HARD_STATE_KEY).map_err(convert_engine_error)?
             {
                 hard_states.insert(region, hard_state);
             }
@@ -228,14 +230,14 @@ impl LogEngine for FileLog {
             Err(e @ (raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound)) => {
                 Err(missing(e.to_string()))
             }
-            Err(e) => Err(self.read_error(e)),
+            Err(e) => Err(self.convert_read_error(e)),
         }
     }
 
     fn write(&self, batch: LogBatch, sync: bool) -> Result<(), LogError> {
         let mut writes = raft_engine::LogBatch::default();
         for (region, change) in &batch.regions {
-            encode(*region, change, &mut writes)?;
+            add_to_log_batch(*region, change, &mut writes)?;
         }
 
         if !writes.is_empty() {
@@ -252,13 +254,13 @@ impl LogEngine for FileLog {
         // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
         // empty batch.
         let mut writes = raft_engine::LogBatch::default();
-        writes.put(NO_REGION, FORCE_SYNC_KEY.to_vec(), Vec::new()).map_err(log_error)?;
+        writes.put(PLACEHOLDER_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
         catch_sync_panic(|| self.engine.write(&mut writes, true))
     }
 
     fn purge(&self) -> Result<(), LogError> {
         // Ignore the returned list of regions that pin old files: the store truncates logs by its own rules.
-        self.engine.purge_expired_files().map(drop).map_err(|e| self.read_error(e))
+        self.engine.purge_expired_files().map(drop).map_err(|e| self.convert_read_error(e))
     }
 }
 
@@ -269,7 +271,7 @@ mod tests {
     #[test]
     fn passes_the_contract() {
         let directories = std::cell::RefCell::new(Vec::new());
-        contract::check(&|| {
+        contract::run_contract_tests(&|| {
             let directory = tempfile::tempdir().unwrap();
             let log = FileLog::open(directory.path()).unwrap();
             directories.borrow_mut().push(directory);
@@ -282,7 +284,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = FileLog::open(directory.path()).unwrap();
         log.sync().unwrap();
-        assert!(log.engine.get(NO_REGION, FORCE_SYNC_KEY).is_some(), "an empty batch would never meet the disk");
+        assert!(
+            log.engine.get(PLACEHOLDER_REGION_ID, FSYNC_DUMMY_RECORD_KEY).is_some(),
+            "an empty batch would never meet the disk"
+        );
     }
 
     #[test]
@@ -298,11 +303,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = FileLog::open(directory.path()).unwrap();
         for region in [1, 2] {
-            contract::start(&log, region);
-            log.write(contract::append(region, 6, &[6, 7]), true).unwrap();
+            contract::bootstrap_region(&log, region);
+            log.write(contract::append_batch(region, 6, &[6, 7]), true).unwrap();
         }
-        log.write(contract::restart(2, 40), true).unwrap();
-        log.write(contract::append(2, 41, &[9]), true).unwrap();
+        log.write(contract::log_reset_batch(2, 40), true).unwrap();
+        log.write(contract::append_batch(2, 41, &[9]), true).unwrap();
         log.purge().unwrap();
         drop(log);
 

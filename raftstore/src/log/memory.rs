@@ -12,7 +12,7 @@ use super::{LogBatch, LogEngine, LogError, LogState, Position, RegionLog};
 #[derive(Clone, Default)]
 struct Log {
     hard_state: HardState,
-    truncated: Position,
+    truncated_position: Position,
     entries: VecDeque<Entry>,
 }
 
@@ -24,7 +24,7 @@ impl Log {
 
         // New entries replace the log's tail from their first index on, and must leave no gap.
         if let Some(first) = change.entries.first() {
-            let kept_count = first.index.checked_sub(self.truncated.index.0 + 1);
+            let kept_count = first.index.checked_sub(self.truncated_position.index.0 + 1);
             match kept_count {
                 Some(kept_count) if kept_count as usize <= self.entries.len() => {
                     self.entries.truncate(kept_count as usize)
@@ -38,25 +38,27 @@ impl Log {
             while self.entries.front().is_some_and(|e| e.index <= truncated.index.0) {
                 self.entries.pop_front();
             }
-            self.truncated = truncated;
+            self.truncated_position = truncated;
         }
         Ok(())
     }
 
-    fn last(&self) -> Position {
-        self.entries.back().map_or(self.truncated, |e| Position { index: LogIndex(e.index), term: Term(e.term) })
+    fn last_position(&self) -> Position {
+        self.entries
+            .back()
+            .map_or(self.truncated_position, |e| Position { index: LogIndex(e.index), term: Term(e.term) })
     }
 }
 
-type Logs = BTreeMap<RegionId, Log>;
+type LogsByRegion = BTreeMap<RegionId, Log>;
 
 #[derive(Default)]
 struct State {
-    current_logs: Logs,
+    current_logs: LogsByRegion,
     /// The logs that would survive a crash; kept only when crashes are simulated.
-    synced: Option<Logs>,
-    unsynced: VecDeque<LogBatch>,
-    synced_batches: u64,
+    synced_logs: Option<LogsByRegion>,
+    unsynced_batches: VecDeque<LogBatch>,
+    synced_batch_count: u64,
 }
 
 /// An in-memory Raft log engine, for tests and the simulator.
@@ -73,51 +75,56 @@ impl MemoryLog {
 
     /// Creates a log that tracks unsynced batches, so that [`MemoryLog::after_crash`] can lose them.
     pub fn crashable() -> Self {
-        MemoryLog { state: Mutex::new(State { synced: Some(Logs::new()), ..State::default() }) }
+        MemoryLog { state: Mutex::new(State { synced_logs: Some(LogsByRegion::new()), ..State::default() }) }
     }
 
     /// How many batches a crash may lose now.
     pub fn unsynced(&self) -> usize {
-        self.state.lock().unsynced.len()
+        self.state.lock().unsynced_batches.len()
     }
 
     /// How many batches were ever synced. The simulator's sync ledger records it.
     pub fn synced_batches(&self) -> u64 {
-        self.state.lock().synced_batches
+        self.state.lock().synced_batch_count
     }
 
     /// Returns the log as a restart would find it if only the first `surviving` unsynced batches reached the disk. A
     /// log that is not [`MemoryLog::crashable`] keeps everything.
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.state.lock();
-        let Some(synced) = &state.synced else {
+        let Some(synced) = &state.synced_logs else {
             return MemoryLog {
                 state: Mutex::new(State { current_logs: state.current_logs.clone(), ..State::default() }),
             };
         };
 
         let mut logs = synced.clone();
-        for batch in state.unsynced.iter().take(surviving) {
+        for batch in state.unsynced_batches.iter().take(surviving) {
             // Replaying the batch cannot fail, because it was already written successfully after the same earlier
             // batches.
-            write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
+            apply_log_batch(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
 
         let unsynced = VecDeque::new();
-        let synced_batches = state.synced_batches;
+        let synced_batches = state.synced_batch_count;
         MemoryLog {
-            state: Mutex::new(State { current_logs: logs.clone(), synced: Some(logs), unsynced, synced_batches }),
+            state: Mutex::new(State {
+                current_logs: logs.clone(),
+                synced_logs: Some(logs),
+                unsynced_batches: unsynced,
+                synced_batch_count: synced_batches,
+            }),
         }
     }
 }
 
-fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
+fn apply_log_batch(logs: &mut LogsByRegion, batch: LogBatch) -> Result<(), LogError> {
     for (region, change) in batch.regions {
         if change.removed {
             logs.remove(&region);
             if let Some(truncated) = change.truncated {
                 // The new log starts at `truncated`; the change's entries follow it.
-                logs.insert(region, Log { truncated, ..Log::default() });
+                logs.insert(region, Log { truncated_position: truncated, ..Log::default() });
             }
         }
         if change.hard_state.is_some() || change.truncated.is_some() || !change.entries.is_empty() {
@@ -131,17 +138,17 @@ impl LogEngine for MemoryLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         let state = self.state.lock();
         // An uninitialised replica that waits for a snapshot has only a hard state, which does not count as a log.
-        let initialised = state.current_logs.get(&region).filter(|log| log.truncated != Position::default());
+        let initialised = state.current_logs.get(&region).filter(|log| log.truncated_position != Position::default());
         Ok(initialised.map(|log| LogState {
             hard_state: log.hard_state.clone(),
-            truncated: log.truncated,
-            last: log.last(),
+            truncated: log.truncated_position,
+            last: log.last_position(),
         }))
     }
 
     fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
         let state = self.state.lock();
-        let uninitialised = state.current_logs.iter().filter(|(_, log)| log.truncated == Position::default());
+        let uninitialised = state.current_logs.iter().filter(|(_, log)| log.truncated_position == Position::default());
         Ok(uninitialised.map(|(region, log)| (*region, log.hard_state.clone())).collect())
     }
 
@@ -156,7 +163,7 @@ impl LogEngine for MemoryLog {
         let state = self.state.lock();
         let missing = || LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there"));
         let log = state.current_logs.get(&region).ok_or_else(missing)?;
-        let skip = low.0.checked_sub(log.truncated.index.0 + 1).ok_or_else(missing)? as usize;
+        let skip = low.0.checked_sub(log.truncated_position.index.0 + 1).ok_or_else(missing)? as usize;
         let take = high.0.saturating_sub(low.0) as usize;
         if log.entries.len() < skip + take {
             return Err(missing());
@@ -176,21 +183,21 @@ impl LogEngine for MemoryLog {
 
     fn write(&self, batch: LogBatch, sync: bool) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        if state.synced.is_some() {
-            state.unsynced.push_back(batch.clone());
+        if state.synced_logs.is_some() {
+            state.unsynced_batches.push_back(batch.clone());
         }
-        write(&mut state.current_logs, batch)?;
+        apply_log_batch(&mut state.current_logs, batch)?;
         drop(state);
         if sync { self.sync() } else { Ok(()) }
     }
 
     fn sync(&self) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let unsynced = std::mem::take(&mut state.unsynced);
-        state.synced_batches += unsynced.len() as u64;
-        if let Some(synced) = &mut state.synced {
+        let unsynced = std::mem::take(&mut state.unsynced_batches);
+        state.synced_batch_count += unsynced.len() as u64;
+        if let Some(synced) = &mut state.synced_logs {
             for batch in unsynced {
-                write(synced, batch)?;
+                apply_log_batch(synced, batch)?;
             }
         }
         Ok(())
@@ -209,17 +216,17 @@ mod tests {
 
     #[test]
     fn passes_the_contract() {
-        contract::check(&|| Arc::new(MemoryLog::new()));
-        contract::check(&|| Arc::new(MemoryLog::crashable()));
+        contract::run_contract_tests(&|| Arc::new(MemoryLog::new()));
+        contract::run_contract_tests(&|| Arc::new(MemoryLog::crashable()));
     }
 
     #[test]
     fn a_crash_loses_a_suffix_of_what_was_not_synced() {
         let log = MemoryLog::crashable();
-        contract::start(&log, 1);
-        log.write(contract::append(1, 6, &[1, 1]), true).unwrap();
-        log.write(contract::append(1, 8, &[1]), false).unwrap();
-        log.write(contract::append(1, 7, &[2, 2, 2]), false).unwrap();
+        contract::bootstrap_region(&log, 1);
+        log.write(contract::append_batch(1, 6, &[1, 1]), true).unwrap();
+        log.write(contract::append_batch(1, 8, &[1]), false).unwrap();
+        log.write(contract::append_batch(1, 7, &[2, 2, 2]), false).unwrap();
         assert_eq!(log.unsynced(), 2);
         let last = |log: &MemoryLog| log.load(RegionId(1)).unwrap().unwrap().last;
         assert_eq!(last(&log), Position { index: LogIndex(9), term: Term(2) });

@@ -14,7 +14,7 @@ use super::{
     message::{self, DropReason},
     outbox::Outbox,
     snapshot::{self, ReplicaToDestroy},
-    truncate::{CATCH_UP_LIMIT_FACTOR, Truncation},
+    truncate::{CATCH_UP_LOG_LIMIT_FACTOR, LogTruncation},
 };
 use crate::{
     clock::Instant,
@@ -24,7 +24,11 @@ use crate::{
 
 /// Checks that a received snapshot is newer than the local replica, whose metadata is `local_region` and whose applied
 /// index is `applied`. Fails with the reason if it is not.
-pub(crate) fn check_newer(meta: &SnapshotMeta, local_region: &proto::Region, applied: LogIndex) -> Result<(), String> {
+pub(crate) fn check_snapshot_is_newer(
+    meta: &SnapshotMeta,
+    local_region: &proto::Region,
+    applied: LogIndex,
+) -> Result<(), String> {
     let snapshot_epoch = meta.region.epoch;
     let local_epoch = local_region.epoch;
     if snapshot_epoch.conf_ver < local_epoch.conf_ver || snapshot_epoch.version < local_epoch.version {
@@ -39,29 +43,29 @@ pub(crate) fn check_newer(meta: &SnapshotMeta, local_region: &proto::Region, app
 impl Replica {
     /// Starts building a snapshot if raft-rs asked for one that was not available.
     pub(super) fn request_snapshot_build(&mut self, out: &mut Outbox) {
-        let peers = self.node.store().take_wants_snapshot();
+        let peers = self.raw_node.store().take_peers_needing_snapshot();
         // Build nothing if all peers that need a snapshot are on stores whose disks are full.
         let has_room =
-            |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full_stores.contains(&peer.store));
+            |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshot_tasks.disk_full_stores.contains(&peer.store));
         if !peers.into_iter().any(has_room) {
             return;
         }
 
-        let replaces_older = self.snapshots.request_build(self.applied.index, &mut out.snapshots);
+        let replaces_older = self.snapshots.request_build(self.applied_position.index, &mut out.snapshot_tasks);
         // The older snapshot is being deleted, so raft-rs must no longer send it.
         if replaces_older {
-            self.node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().offer_snapshot(None);
         }
     }
 
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
     pub(crate) fn on_snapshot_built(&mut self, id: SnapshotId, result: Result<SnapshotMeta, String>, out: &mut Outbox) {
         let index = result.as_ref().ok().map(|meta| meta.position.index);
-        let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshots);
+        let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshot_tasks);
         match result {
-            Ok(meta) if may_send => self.node.mut_store().offer_snapshot(Some(meta.to_raft())),
+            Ok(meta) if may_send => self.raw_node.mut_store().offer_snapshot(Some(meta.to_raft())),
             Ok(_) => {}
-            Err(_) => self.node.mut_store().offer_snapshot(None),
+            Err(_) => self.raw_node.mut_store().offer_snapshot(None),
         }
     }
 
@@ -69,14 +73,14 @@ impl Replica {
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
         let is_sending = match self.wrap_message(message, now) {
-            Some((to, envelope)) if !out.snapshots.full_stores.contains(&to) => {
-                self.snapshots.send(peer, to, envelope, &mut out.snapshots)
+            Some((to, envelope)) if !out.snapshot_tasks.disk_full_stores.contains(&to) => {
+                self.snapshots.send(peer, to, envelope, &mut out.snapshot_tasks)
             }
             _ => false,
         };
         // raft-rs sends the peer no entries until it learns the snapshot's outcome, so report the failure at once.
         if !is_sending {
-            self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
+            self.raw_node.report_snapshot(peer.0, SnapshotStatus::Failure);
         }
     }
 
@@ -96,7 +100,7 @@ impl Replica {
                 SnapshotStatus::Failure
             }
         };
-        self.node.report_snapshot(peer.0, status);
+        self.raw_node.report_snapshot(peer.0, status);
     }
 
     /// Passes a MsgSnapshot to raft-rs, once the snapshot's files have arrived. Returns whether the snapshot was
@@ -110,7 +114,7 @@ impl Replica {
             Ok(meta) => self.snapshots.on_accepted(meta, arrived.folder),
             Err(reason) => {
                 info!(region = self.region.id.0, peer = self.peer.id.0, reason, "a snapshot is not taken");
-                out.snapshots.discard_received(arrived.folder);
+                out.snapshot_tasks.discard_received(arrived.folder);
             }
         }
 
@@ -128,7 +132,7 @@ impl Replica {
             return Err("it is not between peers of its region".into());
         }
 
-        check_newer(&meta, &self.region, self.applied.index)?;
+        check_snapshot_is_newer(&meta, &self.region, self.applied_position.index)?;
         if self.snapshots.is_installing() {
             return Err("another one is being taken".into());
         }
@@ -141,14 +145,14 @@ impl Replica {
         if self.commit_merge_wait().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
             return Err("this replica has a merge to apply first".into());
         }
-        if self.is_leader() && message.term <= self.node.raft.term {
+        if self.is_leader() && message.term <= self.raw_node.raft.term {
             return Err("this replica leads".into());
         }
 
         // raft-rs ignores a snapshot whose last entry is in the log already, so check that it has kept this one.
         let index = meta.position.index.0;
-        self.node.step(message).map_err(|e| e.to_string())?;
-        match self.node.snap() {
+        self.raw_node.step(message).map_err(|e| e.to_string())?;
+        match self.raw_node.snap() {
             Some(pending) if pending.get_metadata().index == index => Ok(meta),
             _ => Err("the log can do without it".into()),
         }
@@ -156,13 +160,13 @@ impl Replica {
 
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
     /// installation, once the replica's pending log writes and apply tasks have finished.
-    pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
+    pub(super) fn ready_awaits_snapshot_install(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
-        let has_no_pending_writes = self.applied.index == self.pending_writes.applying_index
+        let has_no_pending_writes = self.applied_position.index == self.pending_writes.applying_index
             && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
 
         // The installation deletes the data of the old range, of the new range, and of regions merged into this one.
-        let hard_state = self.node.raft.hard_state();
+        let hard_state = self.raw_node.raft.hard_state();
         let own_region = &self.region;
         let install_task = |content: SnapshotMeta, folder, sources: &[ReplicaToDestroy]| {
             let merged_source =
@@ -170,7 +174,7 @@ impl Replica {
             let source_ranges = sources.iter().map(|source| &source.region.range);
             let ranges = [&own_region.range, &content.region.range].into_iter().chain(source_ranges);
             InstallTask {
-                hard_state: snapshot::hard_state(&hard_state, content.position),
+                hard_state: snapshot::hard_state_after_snapshot(&hard_state, content.position),
                 cleared: ranges.cloned().collect(),
                 merged_away: sources.iter().map(merged_source).collect(),
                 content,
@@ -178,7 +182,7 @@ impl Replica {
             }
         };
 
-        self.snapshots.blocks_ready(has_no_pending_writes, install_task, &mut out.snapshots)
+        self.snapshots.ready_awaits_install(has_no_pending_writes, install_task, &mut out.snapshot_tasks)
     }
 
     /// Records that the snapshot is installed. Returns the merged-away regions whose replicas it destroyed.
@@ -199,15 +203,15 @@ impl Replica {
     }
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
-    pub(crate) fn is_quiescent(&self) -> bool {
-        self.applied.index == self.pending_writes.applying_index && !self.snapshots.is_installing()
+    pub(crate) fn is_apply_idle(&self) -> bool {
+        self.applied_position.index == self.pending_writes.applying_index && !self.snapshots.is_installing()
     }
 
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
     /// metadata.
-    pub(super) fn restart_log(&mut self, number: u64) {
+    pub(super) fn reset_log_after_snapshot(&mut self, number: u64) {
         debug_assert!(
-            self.applied.index == self.pending_writes.applying_index,
+            self.applied_position.index == self.pending_writes.applying_index,
             "no apply task lands on top of a snapshot"
         );
 
@@ -220,34 +224,37 @@ impl Replica {
             "a snapshot was taken"
         );
 
-        self.node.mut_store().reset_to_snapshot(position, membership::conf_state(&region));
-        self.truncation = Truncation::new(self.config.log, position, position.index, position.index);
+        self.raw_node.mut_store().reset_to_snapshot(position, membership::conf_state(&region));
+        self.log_truncation = LogTruncation::new(self.config.log, position, position.index, position.index);
         self.peer = region.peer(self.peer.id).unwrap_or(self.peer);
         self.region = Arc::new(region);
-        self.restore_merges(merges);
+        self.restore_merge_state(merges);
     }
 
     /// Called when the log writes up to the raft-rs `Ready` with this `number` are durable. If that completes a
     /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
-            debug_assert!(position.index >= self.applied.index, "a snapshot never takes the applied index back");
-            self.applied = position;
+            debug_assert!(
+                position.index >= self.applied_position.index,
+                "a snapshot never takes the applied index back"
+            );
+            self.applied_position = position;
             self.pending_writes.applying_index = position.index;
-            self.node.advance_apply_to(position.index.0);
+            self.raw_node.advance_apply_to(position.index.0);
         }
     }
 
     /// Returns the index up to which this leader allows the Raft log to be truncated. That is normally the lowest index
     /// that all peers have. It is higher if the log has grown too large to keep for a lagging peer.
     pub(super) fn truncatable_index(&self) -> LogIndex {
-        let progress = self.node.raft.prs();
+        let progress = self.raw_node.raft.prs();
         let matched_by_all = LogIndex(progress.iter().map(|(_, peer)| peer.matched).min().unwrap_or(0));
         if self.keeps_log_for_merge() {
             return matched_by_all;
         }
 
-        let last = self.node.store().last().index;
+        let last = self.raw_node.store().last_position().index;
         let active_peers = progress.iter().filter(|(id, peer)| peer.recent_active || **id == self.peer.id.0);
         let matched_by_active = LogIndex(active_peers.map(|(_, peer)| peer.matched).min().unwrap_or(0));
         let needed_by_active = matched_by_active.min(self.snapshots.log_needed_from().unwrap_or(last));
@@ -255,23 +262,25 @@ impl Replica {
         // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even
         // if an active peer then needs a snapshot.
         let normal_limit_factor = 1;
-        let past_absent_peers =
-            self.truncation.midpoint_if_oversized(last, normal_limit_factor).map(|middle| middle.min(needed_by_active));
-        let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCH_UP_LIMIT_FACTOR);
+        let past_absent_peers = self
+            .log_truncation
+            .midpoint_if_oversized(last, normal_limit_factor)
+            .map(|middle| middle.min(needed_by_active));
+        let past_all_peers = self.log_truncation.midpoint_if_oversized(last, CATCH_UP_LOG_LIMIT_FACTOR);
         [past_absent_peers, past_all_peers].into_iter().flatten().fold(matched_by_all, Ord::max)
     }
 
     /// Rejects a MsgSnapshot that arrives among ordinary Raft messages, and so without its files. A stale snapshot is
     /// let through, because raft-rs does not install it and only responds with this replica's log position.
-    pub(super) fn reject_inline_snapshot(&self, message: &Message) -> Result<(), DropReason> {
+    pub(super) fn reject_snapshot_without_files(&self, message: &Message) -> Result<(), DropReason> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
         }
 
         let snapshot = message.get_snapshot().get_metadata();
-        let log = &self.node.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let is_in_log = snapshot.index < log.committed || log.match_term(snapshot.index, snapshot.term);
-        let is_stale = snapshot.index <= self.applied.index.0 && is_in_log;
+        let is_stale = snapshot.index <= self.applied_position.index.0 && is_in_log;
         if !is_stale {
             return Err(DropReason("a snapshot without its files"));
         }
@@ -291,8 +300,8 @@ impl Replica {
     /// Returns whether the replica may campaign. It may not while it installs a snapshot. A sole voter, which elects
     /// itself at once, must also wait until its entries are persisted, or raft-rs panics.
     pub(super) fn can_campaign(&self) -> bool {
-        let log = &self.node.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let is_log_ready = !self.is_sole_voter() || log.last_index() == log.persisted;
-        (!self.snapshots.is_installing() && is_log_ready) || self.node.raft.state == StateRole::Leader
+        (!self.snapshots.is_installing() && is_log_ready) || self.raw_node.raft.state == StateRole::Leader
     }
 }

@@ -12,10 +12,10 @@ use tracing::{debug, info};
 
 use super::{
     Replica,
-    leader_transfer::{MAX_TRANSFEREE_LAG_ENTRIES, PendingLeaderTransfer, Stage},
+    leader_transfer::{LeaderTransferStage, MAX_TRANSFEREE_LAG_ENTRIES, PendingLeaderTransfer},
     membership::{self, ConfChangeStep},
     merge::{MergeProgress, PreparedMerge},
-    outbox::{Outbox, Removal},
+    outbox::{Outbox, ReplicaRemoval},
     propose::Replies,
     split, view,
 };
@@ -32,10 +32,10 @@ const MAX_CAUGHT_UP_LAG_ENTRIES: u64 = 1024;
 
 /// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
-pub(super) struct AdminChanges {
+pub(super) struct PendingAdminChanges {
     pending_change: Option<PendingChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
-    split_off: Arc<[Arc<Region>]>,
+    split_off_regions: Arc<[Arc<Region>]>,
     pub(super) merge_progress: MergeProgress,
 }
 
@@ -63,7 +63,7 @@ enum PendingChange {
 }
 
 impl PendingChange {
-    fn ticket(&self) -> Option<RequestId> {
+    fn request_id(&self) -> Option<RequestId> {
         match self {
             PendingChange::Split { ticket, .. }
             | PendingChange::Peers { ticket, .. }
@@ -73,7 +73,7 @@ impl PendingChange {
     }
 
     /// Returns the position of the log entry that this split or merge waits to see applied; `None` if there is none.
-    fn position(&self) -> Option<Position> {
+    fn entry_position(&self) -> Option<Position> {
         match self {
             PendingChange::Split { position, .. } | PendingChange::MergeDecision { position } => Some(*position),
             PendingChange::Merge { position, .. } => *position,
@@ -82,17 +82,17 @@ impl PendingChange {
     }
 }
 
-fn answer(replies: &mut Replies, ticket: RequestId, result: Result<Vec<Region>, AdminError>) {
+fn reply_to_admin_request(replies: &mut Replies, ticket: RequestId, result: Result<Vec<Region>, AdminError>) {
     replies.push((ticket, RequestOutcome::Admin(result)));
 }
 
-pub(super) fn refused(reason: impl Into<String>) -> AdminError {
+pub(super) fn admin_refusal_error(reason: impl Into<String>) -> AdminError {
     AdminError::Refused(reason.into())
 }
 
-impl AdminChanges {
-    pub(super) fn split_off(&self) -> &Arc<[Arc<Region>]> {
-        &self.split_off
+impl PendingAdminChanges {
+    pub(super) fn split_off_regions(&self) -> &Arc<[Arc<Region>]> {
+        &self.split_off_regions
     }
 
     /// Returns whether a split or PrepareMerge is committed but not applied. The lease must not be renewed then,
@@ -129,11 +129,11 @@ impl AdminChanges {
     pub(super) fn finish_merge(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         if let Some(PendingChange::Merge { ticket, .. }) = self.pending_change {
             self.pending_change = None;
-            answer(&mut out.replies, ticket, result);
+            reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
 
-    pub(super) fn set_pending_merge_decision(&mut self, position: Position) {
+    pub(super) fn set_pending_commit_or_abandon(&mut self, position: Position) {
         debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
         self.pending_change = Some(PendingChange::MergeDecision { position });
     }
@@ -145,32 +145,32 @@ impl AdminChanges {
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
     pub(super) fn on_leadership_lost(&mut self, outcome_timeout_ticks: u32, replies: &mut Replies) {
-        if let Some(ticket) = self.pending_change.take().and_then(|change| change.ticket()) {
-            answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
+        if let Some(ticket) = self.pending_change.take().and_then(|change| change.request_id()) {
+            reply_to_admin_request(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
 
         // A leader transfer aims at stepping down. It now waits `outcome_timeout_ticks` to learn the new leader.
         if let Some(leader_transfer) = &mut self.leader_transfer {
-            leader_transfer.stage = Stage::Resigned;
+            leader_transfer.stage = LeaderTransferStage::Resigned;
             leader_transfer.ticks_left = outcome_timeout_ticks;
         }
     }
 
     /// Fails all pending changes, because the replica is being removed.
     pub(super) fn fail_all(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
-        if let Some(ticket) = self.pending_change.take().and_then(|change| change.ticket()) {
-            answer(replies, ticket, Err(AdminError::Unknown(unknown_reason.into())));
+        if let Some(ticket) = self.pending_change.take().and_then(|change| change.request_id()) {
+            reply_to_admin_request(replies, ticket, Err(AdminError::Unknown(unknown_reason.into())));
         }
         if let Some(leader_transfer) = self.leader_transfer.take() {
-            answer(replies, leader_transfer.ticket, Err(error.clone().into()));
+            reply_to_admin_request(replies, leader_transfer.request_id, Err(error.clone().into()));
         }
     }
 
-    pub(super) fn has_region_change(&self) -> bool {
+    pub(super) fn has_pending_region_change(&self) -> bool {
         self.pending_change.is_some()
     }
 
-    pub(super) fn has_pending(&self) -> bool {
+    pub(super) fn has_pending_change_or_transfer(&self) -> bool {
         self.pending_change.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
     }
 }
@@ -188,7 +188,7 @@ impl Replica {
         self.wake();
 
         let AdminRequest { ticket, target, change } = request;
-        let result = self.check_target(&target).map_err(AdminError::from).and_then(|()| match change {
+        let result = self.check_leader_and_epoch(&target).map_err(AdminError::from).and_then(|()| match change {
             AdminChange::Split(new_regions) => self.begin_split(ticket, &new_regions, out),
             AdminChange::Peers(changes) => self.begin_membership_change(now, ticket, &changes),
             AdminChange::Transfer(to) => self.begin_leader_transfer(ticket, to),
@@ -196,7 +196,7 @@ impl Replica {
         });
         if let Err(error) = result {
             debug!(region = self.region.id.0, peer = self.peer.id.0, %error, "a change of the region is refused");
-            answer(&mut out.replies, ticket, Err(error));
+            reply_to_admin_request(&mut out.replies, ticket, Err(error));
         }
 
         self.handle_role_change(now, out);
@@ -206,18 +206,21 @@ impl Replica {
     /// leader transfer is in progress.
     pub(super) fn check_no_pending_change(&self) -> Result<(), AdminError> {
         let id = self.region.id;
-        let raft = &self.node.raft;
-        if self.changes.merge_progress.is_active() {
-            return Err(refused(format!("{id} is being merged")));
+        let raft = &self.raw_node.raft;
+        if self.admin_changes.merge_progress.is_active() {
+            return Err(admin_refusal_error(format!("{id} is being merged")));
         }
         if !raft.apply_to_current_term() {
-            return Err(refused(format!("{id}: its leader is new and does not know yet what its predecessor did")));
+            return Err(admin_refusal_error(format!(
+                "{id}: its leader is new and does not know yet what its predecessor did"
+            )));
         }
-        if self.changes.leader_transfer.is_some() || raft.lead_transferee.is_some() {
-            return Err(refused(format!("the leadership of {id} is being handed over")));
+        if self.admin_changes.leader_transfer.is_some() || raft.lead_transferee.is_some() {
+            return Err(admin_refusal_error(format!("the leadership of {id} is being handed over")));
         }
-        if self.changes.pending_change.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region) {
-            return Err(refused(format!("another change of {id} is under way")));
+        if self.admin_changes.pending_change.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region)
+        {
+            return Err(admin_refusal_error(format!("another change of {id} is under way")));
         }
         Ok(())
     }
@@ -230,26 +233,27 @@ impl Replica {
         out: &mut Outbox,
     ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
-        split::plan(&self.region, new_regions).map_err(AdminError::Refused)?;
+        split::regions_after_split(&self.region, new_regions).map_err(AdminError::Refused)?;
 
         // Queued proposals were accepted for the old range, so propose them before the split.
-        self.propose_waiting(out);
+        self.propose_queued_proposals(out);
         let kind = wire::region_change::Kind::Split(split::to_wire(new_regions));
-        let position = self.propose_change(kind, Vec::new()).map_err(|_| self.not_leader())?;
+        let position = self.propose_region_change(kind, Vec::new()).map_err(|_| self.not_leader_error())?;
         info!(
             region = self.region.id.0,
             index = position.index.0,
             parts = new_regions.len() + 1,
             "a split is proposed"
         );
-        self.changes.pending_change = Some(PendingChange::Split { ticket, position });
+        self.admin_changes.pending_change = Some(PendingChange::Split { ticket, position });
 
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
-        self.node.skip_bcast_commit(false);
+        self.raw_node.skip_bcast_commit(false);
         Ok(())
     }
 
-    /// Validates a membership change and records its steps, which `drive_membership` then proposes one at a time.
+    /// Validates a membership change and records its steps, which `advance_membership_change` then proposes one at a
+    /// time.
     fn begin_membership_change(
         &mut self,
         now: Instant,
@@ -257,39 +261,43 @@ impl Replica {
         changes: &[PeerChange],
     ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
-        let steps = membership::plan_steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
+        let steps =
+            membership::plan_conf_change_steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
 
         // A step that changes the voters (joint consensus) must not leave the region without a working quorum.
         if let Some(step) = steps.iter().find(|step| step.is_joint()) {
             self.check_learners_caught_up(now, step)?;
-            // A leader that has just left hibernation does not know who is alive. `drive_membership` checks that later.
+            // A leader that has just left hibernation does not know who is alive. `advance_membership_change` checks
+            // that later.
             if !self.has_just_woken() {
                 self.check_quorum_alive(now, step)?;
             }
         }
 
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
-        self.changes.pending_change = Some(PendingChange::Peers { ticket, steps });
+        self.admin_changes.pending_change = Some(PendingChange::Peers { ticket, steps });
         Ok(())
     }
 
     /// Checks that the learners to be promoted have data and have caught up.
     fn check_learners_caught_up(&self, now: Instant, step: &ConfChangeStep) -> Result<(), AdminError> {
         let id = self.region.id;
-        let progress = self.progress(now);
+        let progress = self.peer_progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
-        let last = self.node.raft.raft_log.last_index();
+        let last = self.raw_node.raft.raft_log.last_index();
 
-        for promoted in step.promoted() {
+        for promoted in step.promoted_learners() {
             // Check first that the learner has received a snapshot. While the log is short, even a peer without any
             // data lags by only a few entries.
             if progress_of(promoted).is_none_or(|p| p.needs_snapshot) {
-                return Err(refused(format!("{promoted} of {id} has no data yet: a learner becomes a voter with it")));
+                return Err(admin_refusal_error(format!(
+                    "{promoted} of {id} has no data yet: a learner becomes a voter with it"
+                )));
             }
 
             let lag = progress_of(promoted).map_or(last, |p| last - p.matched.0);
             if lag > MAX_CAUGHT_UP_LAG_ENTRIES {
-                return Err(refused(format!(
+                return Err(admin_refusal_error(format!(
                     "{promoted} lacks {lag} entries of {id}: a learner becomes a voter when it lacks at most \
                      {MAX_CAUGHT_UP_LAG_ENTRIES}"
                 )));
@@ -301,7 +309,7 @@ impl Replica {
     /// Checks that a quorum of the voters after the change is alive.
     fn check_quorum_alive(&self, now: Instant, step: &ConfChangeStep) -> Result<(), AdminError> {
         let id = self.region.id;
-        let progress = self.progress(now);
+        let progress = self.peer_progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
 
         let peers = step.peers_after(&self.region);
@@ -313,7 +321,7 @@ impl Replica {
         if alive <= voters.len() / 2 && !self.config.has_planted_bug(Planted::RemoveBelowQuorum) {
             let voters = voters.len();
             let needed = voters / 2 + 1;
-            return Err(refused(format!(
+            return Err(admin_refusal_error(format!(
                 "{id} would have {voters} voters of which {alive} answer and have its data: {needed} are needed"
             )));
         }
@@ -322,8 +330,8 @@ impl Replica {
 
     /// Proposes the next step of a membership change, once the previous step is applied. Also leaves a joint
     /// configuration, even one that an earlier leader entered.
-    pub(super) fn drive_membership(&mut self, now: Instant, out: &mut Outbox) {
-        if !self.is_leader() || !self.node.raft.apply_to_current_term() || self.node.raft.has_pending_conf() {
+    pub(super) fn advance_membership_change(&mut self, now: Instant, out: &mut Outbox) {
+        if !self.is_leader() || !self.raw_node.raft.apply_to_current_term() || self.raw_node.raft.has_pending_conf() {
             return;
         }
         // A region that waits to be merged into a neighbour must keep its peers.
@@ -334,13 +342,13 @@ impl Replica {
         // In raft-rs, an empty configuration change leaves the joint configuration.
         if membership::is_joint(&self.region) {
             let peers = membership::peers_after_leaving_joint(&self.region);
-            self.propose_membership(peers, ConfChangeV2::default());
+            self.propose_conf_change(peers, ConfChangeV2::default());
             return;
         }
 
-        let Some(PendingChange::Peers { steps, .. }) = &self.changes.pending_change else { return };
+        let Some(PendingChange::Peers { steps, .. }) = &self.admin_changes.pending_change else { return };
         let Some(step) = steps.front().cloned() else {
-            return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
+            return self.finish_membership_change(Ok(vec![Region::clone(&self.region)]), out);
         };
 
         // Peers may have failed or fallen behind since the request was accepted, so check again before voters change.
@@ -352,19 +360,19 @@ impl Replica {
                 return;
             }
             if let Err(error) = self.check_learners_caught_up(now, &step).and(quorum_check) {
-                return self.end_membership(Err(error), out);
+                return self.finish_membership_change(Err(error), out);
             }
         }
 
-        if self.propose_membership(step.peers_after(&self.region), step.conf_change())
-            && let Some(PendingChange::Peers { steps, .. }) = &mut self.changes.pending_change
+        if self.propose_conf_change(step.peers_after(&self.region), step.to_conf_change())
+            && let Some(PendingChange::Peers { steps, .. }) = &mut self.admin_changes.pending_change
         {
             steps.pop_front();
         }
     }
 
     /// Proposes one membership change entry. Returns whether Raft accepted it.
-    fn propose_membership(&mut self, peers: Vec<proto::Peer>, change: ConfChangeV2) -> bool {
+    fn propose_conf_change(&mut self, peers: Vec<proto::Peer>, change: ConfChangeV2) -> bool {
         let context = wire::Membership {
             epoch: Some(self.region.epoch.into()),
             term: self.term().0,
@@ -373,17 +381,17 @@ impl Replica {
 
         // Proposing also sends the entry, so that followers need not wait for a heartbeat. If Raft refuses it (during a
         // leader transfer, or with too many uncommitted entries), the next loop iteration retries.
-        let result = self.node.propose_conf_change(context.encode_to_vec(), change);
+        let result = self.raw_node.propose_conf_change(context.encode_to_vec(), change);
         if let Err(error) = &result {
             debug!(region = self.region.id.0, term = self.term().0, %error, "Raft dropped a change of the membership");
         }
         result.is_ok()
     }
 
-    fn end_membership(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingChange::Peers { ticket, .. }) = self.changes.pending_change {
-            self.changes.pending_change = None;
-            answer(&mut out.replies, ticket, result);
+    fn finish_membership_change(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+        if let Some(PendingChange::Peers { ticket, .. }) = self.admin_changes.pending_change {
+            self.admin_changes.pending_change = None;
+            reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
 
@@ -399,29 +407,29 @@ impl Replica {
                 // The first part is this region. The others are remembered for EpochMismatch errors, which redirect
                 // clients.
                 self.set_region(regions[0].clone());
-                self.changes.split_off = regions[1..].into();
+                self.admin_changes.split_off_regions = regions[1..].into();
                 let all_parts = regions.iter().map(|part| Region::clone(part)).collect();
                 self.answer_pending_split_or_merge(position, Ok(all_parts), out);
             }
             Ok(RegionChange::Merge { region, step }) => self.on_merge_step_applied(position, region, step, out),
-            Ok(RegionChange::Peers { region, change }) => self.on_membership_applied(region, &change, out),
+            Ok(RegionChange::Peers { region, change }) => self.on_conf_change_applied(region, &change, out),
             Err(error) => {
                 self.answer_pending_split_or_merge(position, Err(error.clone().into()), out);
                 // A refused step ends a membership change, unless the region still has to leave its joint
                 // configuration.
-                if let Some(PendingChange::Peers { steps, .. }) = &self.changes.pending_change
+                if let Some(PendingChange::Peers { steps, .. }) = &self.admin_changes.pending_change
                     && !membership::is_joint(&self.region)
                 {
                     debug!(region = self.region.id.0, steps = steps.len(), %error, "a change of the membership was refused");
-                    self.end_membership(Err(error.into()), out);
+                    self.finish_membership_change(Err(error.into()), out);
                 }
             }
         }
     }
 
     /// Tells raft-rs of an applied membership change, and has this replica removed if it is no member any more.
-    fn on_membership_applied(&mut self, region: Arc<Region>, change: &ConfChangeV2, out: &mut Outbox) {
-        let applied = self.node.apply_conf_change(change).expect("what is committed is a step from here");
+    fn on_conf_change_applied(&mut self, region: Arc<Region>, change: &ConfChangeV2, out: &mut Outbox) {
+        let applied = self.raw_node.apply_conf_change(change).expect("what is committed is a step from here");
         let expected = membership::conf_state(&region);
         assert!(
             membership::is_same_conf_state(&applied, &expected),
@@ -431,7 +439,12 @@ impl Replica {
 
         if region.peer(self.peer.id).is_none() {
             let reason = "an entry ended its membership";
-            out.pending_removals.push(Removal { region: region.id, epoch: region.epoch, reason, merged_into: None });
+            out.pending_removals.push(ReplicaRemoval {
+                region: region.id,
+                epoch: region.epoch,
+                reason,
+                merged_into: None,
+            });
         }
         self.set_region(region);
     }
@@ -444,46 +457,48 @@ impl Replica {
         result: Result<Vec<Region>, AdminError>,
         out: &mut Outbox,
     ) {
-        let Some(position) = self.changes.pending_change.as_ref().and_then(PendingChange::position) else { return };
+        let Some(position) = self.admin_changes.pending_change.as_ref().and_then(PendingChange::entry_position) else {
+            return;
+        };
         if position.index != applied.index {
             return;
         }
 
         // The change is over, so followers can again learn of commits with the next append or heartbeat.
-        self.node.skip_bcast_commit(true);
+        self.raw_node.skip_bcast_commit(true);
         // Another term at the same index means that another leader's entry has replaced the proposed one.
         let result = if position.term == applied.term { result } else { Err(RegionError::stale_command().into()) };
-        if let Some(ticket) = self.changes.pending_change.take().and_then(|change| change.ticket()) {
-            answer(&mut out.replies, ticket, result);
+        if let Some(ticket) = self.admin_changes.pending_change.take().and_then(|change| change.request_id()) {
+            reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
 
     /// Updates the replica's metadata and merge state for an applied merge entry. `Prepared` and `RolledBack` happen
     /// in the merge's source, `Absorbed` (committed) and `Abandoned` in its target.
     fn on_merge_step_applied(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
-        let mut record = self.changes.merge_progress.record.clone();
+        let mut record = self.admin_changes.merge_progress.applied_state.clone();
         match step {
             MergeStep::Prepared { into } => {
                 record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
                 self.set_region(region);
-                self.changes.merge_progress.set_merge_record(record);
+                self.admin_changes.merge_progress.set_applied_state(record);
                 // Fail pending reads, because a region that is being merged away serves none.
-                let error = self.epoch_mismatch();
-                self.reads.fail_all(&error, &mut out.replies);
+                let error = self.epoch_mismatch_error();
+                self.read_index_queue.fail_all(&error, &mut out.replies);
                 // PrepareMerge is applied, so commits need no broadcast of their own any more.
-                self.node.skip_bcast_commit(true);
+                self.raw_node.skip_bcast_commit(true);
             }
             MergeStep::RolledBack => {
                 record.prepared = None;
                 self.set_region(region);
-                self.changes.merge_progress.set_merge_record(record);
+                self.admin_changes.merge_progress.set_applied_state(record);
                 let reason = "the target had changed, or too few peers were there in time: all is as before";
-                self.changes.finish_merge(Err(refused(reason)), out);
+                self.admin_changes.finish_merge(Err(admin_refusal_error(reason)), out);
             }
             MergeStep::Absorbed { .. } => {
                 record.absorbed = position;
                 self.set_region(region.clone());
-                self.changes.merge_progress.set_merge_record(record);
+                self.admin_changes.merge_progress.set_applied_state(record);
                 self.answer_pending_split_or_merge(position, Ok(Vec::new()), out);
             }
             MergeStep::Abandoned => {
@@ -503,27 +518,29 @@ impl Replica {
         }
         if region.epoch.version != self.region.epoch.version {
             self.snapshots.mark_outdated();
-            self.node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().offer_snapshot(None);
         }
         self.region = region;
     }
 
     /// Returns an EpochMismatch error with the current region and the regions last split off it.
-    pub(super) fn epoch_mismatch(&self) -> RegionError {
-        view::epoch_mismatch(&self.region, &self.changes.split_off)
+    pub(super) fn epoch_mismatch_error(&self) -> RegionError {
+        view::epoch_mismatch_error(&self.region, &self.admin_changes.split_off_regions)
     }
 
-    /// Validates a leader transfer to the voter on `store` and records it. `drive_leader_transfer` then carries it out.
+    /// Validates a leader transfer to the voter on `store` and records it. `advance_leader_transfer` then carries it
+    /// out.
     fn begin_leader_transfer(&mut self, ticket: RequestId, store: StoreId) -> Result<(), AdminError> {
         let id = self.region.id;
         self.check_no_pending_change()?;
 
-        let peer = self.region.peer_on(store).ok_or_else(|| refused(format!("{id} has no peer on {store}")))?;
+        let peer =
+            self.region.peer_on(store).ok_or_else(|| admin_refusal_error(format!("{id} has no peer on {store}")))?;
         if peer.id == self.peer.id {
-            return Err(refused(format!("{store} leads {id} already")));
+            return Err(admin_refusal_error(format!("{store} leads {id} already")));
         }
         if peer.role != PeerRole::Voter {
-            return Err(refused(format!("{} on {store} is no voter of {id}", peer.id)));
+            return Err(admin_refusal_error(format!("{} on {store} is no voter of {id}", peer.id)));
         }
 
         info!(
@@ -534,38 +551,46 @@ impl Replica {
             "leadership is to be handed over"
         );
         let ticks_left = self.config.election_ticks;
-        self.changes.leader_transfer =
-            Some(PendingLeaderTransfer { ticket, to: peer.id, store, ticks_left, stage: Stage::CatchingUp });
+        self.admin_changes.leader_transfer = Some(PendingLeaderTransfer {
+            request_id: ticket,
+            transferee: peer.id,
+            transferee_store: store,
+            ticks_left,
+            stage: LeaderTransferStage::CatchingUp,
+        });
         Ok(())
     }
 
     /// Advances a pending leader transfer as far as possible.
-    pub(super) fn drive_leader_transfer(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(leader_transfer) = &self.changes.leader_transfer else { return };
-        let to = leader_transfer.to;
-        let store = leader_transfer.store;
+    pub(super) fn advance_leader_transfer(&mut self, now: Instant, out: &mut Outbox) {
+        let Some(leader_transfer) = &self.admin_changes.leader_transfer else { return };
+        let to = leader_transfer.transferee;
+        let store = leader_transfer.transferee_store;
         match leader_transfer.stage {
-            Stage::CatchingUp => {
-                let last = self.node.raft.raft_log.last_index();
+            LeaderTransferStage::CatchingUp => {
+                let last = self.raw_node.raft.raft_log.last_index();
                 // Start the transfer only if the new leader is responsive and nearly caught up, because proposals are
                 // blocked until it ends.
                 let is_ready = |peer: &PeerProgress| {
                     peer.peer == to && peer.active && last - peer.matched.0 <= MAX_TRANSFEREE_LAG_ENTRIES
                 };
-                if self.progress(now).iter().any(is_ready) {
-                    self.node.transfer_leader(to.0);
-                    if let Some(leader_transfer) = &mut self.changes.leader_transfer {
-                        leader_transfer.stage = Stage::HandedToRaft;
+                if self.peer_progress(now).iter().any(is_ready) {
+                    self.raw_node.transfer_leader(to.0);
+                    if let Some(leader_transfer) = &mut self.admin_changes.leader_transfer {
+                        leader_transfer.stage = LeaderTransferStage::HandedToRaft;
                     }
                 }
             }
-            Stage::HandedToRaft => {
+            LeaderTransferStage::HandedToRaft => {
                 // raft-rs clears `lead_transferee` when it gives the transfer up.
-                if self.is_leader() && self.node.raft.lead_transferee.is_none() {
-                    self.end_leader_transfer(Err(refused(format!("{to} on {store} did not take over in time"))), out);
+                if self.is_leader() && self.raw_node.raft.lead_transferee.is_none() {
+                    self.end_leader_transfer(
+                        Err(admin_refusal_error(format!("{to} on {store} did not take over in time"))),
+                        out,
+                    );
                 }
             }
-            Stage::Resigned => {
+            LeaderTransferStage::Resigned => {
                 if self.leader().is_some_and(|leader| leader.id != self.peer.id) {
                     self.end_leader_transfer(Ok(Vec::new()), out);
                 }
@@ -575,22 +600,22 @@ impl Replica {
 
     /// Counts down a pending leader transfer's timeout.
     pub(super) fn tick_leader_transfer(&mut self, out: &mut Outbox) {
-        let Some(leader_transfer) = &mut self.changes.leader_transfer else { return };
+        let Some(leader_transfer) = &mut self.admin_changes.leader_transfer else { return };
         leader_transfer.ticks_left = leader_transfer.ticks_left.saturating_sub(1);
         if leader_transfer.ticks_left > 0 {
             return;
         }
 
-        let to = leader_transfer.to;
-        let store = leader_transfer.store;
+        let to = leader_transfer.transferee;
+        let store = leader_transfer.transferee_store;
         match leader_transfer.stage {
-            Stage::CatchingUp => {
+            LeaderTransferStage::CatchingUp => {
                 let reason = format!("{to} on {store} does not answer or does not catch up");
-                self.end_leader_transfer(Err(refused(reason)), out);
+                self.end_leader_transfer(Err(admin_refusal_error(reason)), out);
             }
             // raft-rs aborts the transfer by itself, within an election timeout.
-            Stage::HandedToRaft => {}
-            Stage::Resigned => {
+            LeaderTransferStage::HandedToRaft => {}
+            LeaderTransferStage::Resigned => {
                 let reason = "this store leads no more, and does not know yet who does";
                 self.end_leader_transfer(Err(AdminError::Unknown(reason.into())), out);
             }
@@ -598,15 +623,15 @@ impl Replica {
     }
 
     fn end_leader_transfer(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(leader_transfer) = self.changes.leader_transfer.take() {
-            answer(&mut out.replies, leader_transfer.ticket, result);
+        if let Some(leader_transfer) = self.admin_changes.leader_transfer.take() {
+            reply_to_admin_request(&mut out.replies, leader_transfer.request_id, result);
         }
     }
 
     /// Returns every peer's progress as this leader knows it, sorted by peer id.
-    pub(super) fn progress(&self, now: Instant) -> Vec<PeerProgress> {
-        let truncated_index = self.node.store().truncated().index.0;
-        let peers = self.node.raft.prs().iter().map(|(&id, progress)| {
+    pub(super) fn peer_progress(&self, now: Instant) -> Vec<PeerProgress> {
+        let truncated_index = self.raw_node.store().truncated_position().index.0;
+        let peers = self.raw_node.raft.prs().iter().map(|(&id, progress)| {
             let peer = PeerId(id);
             PeerProgress {
                 peer,

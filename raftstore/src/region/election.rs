@@ -24,7 +24,7 @@ const CAMPAIGN_STAGGER_TENTHS: u32 = 6;
 
 /// The Raft state that determines when a replica campaigns, relative to the other voters.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct ElectionState {
+pub(super) struct ElectionTimeoutInputs {
     pub(super) term: Term,
     pub(super) role: StateRole,
     /// The leader of this term. It gets no place in the order in which voters campaign, because it is presumed dead.
@@ -36,19 +36,19 @@ pub(super) struct Election {
     election_ticks: u32,
     /// The state of a seeded random generator, so that runs are repeatable.
     rng_state: u64,
-    timeout: usize,
-    timeout_inputs: Option<(ElectionState, Epoch)>,
+    timeout_ticks: usize,
+    timeout_cache_key: Option<(ElectionTimeoutInputs, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     vote_delay_ticks: u32,
     /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
     /// first peer of each region.
-    campaign_eagerly: bool,
+    is_bootstrap_candidate: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
-    postponed_ticks: u32,
+    campaign_postponed_ticks: u32,
     /// The last observed leadership state: (is leader, term).
     pub(super) last_leadership: (bool, Term),
     /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
-    pub(super) lost_quorum: bool,
+    pub(super) has_lost_quorum: bool,
 }
 
 impl Election {
@@ -61,18 +61,18 @@ impl Election {
         Election {
             election_ticks: ticks,
             rng_state: seed,
-            timeout: 0,
-            timeout_inputs: None,
+            timeout_ticks: 0,
+            timeout_cache_key: None,
             vote_delay_ticks,
-            campaign_eagerly: eager,
-            postponed_ticks: 0,
+            is_bootstrap_candidate: eager,
+            campaign_postponed_ticks: 0,
             last_leadership: leadership,
-            lost_quorum: false,
+            has_lost_quorum: false,
         }
     }
 
     /// Starts the period without votes again, as after a restart.
-    pub(super) fn withhold_votes(&mut self) {
+    pub(super) fn restart_vote_delay(&mut self) {
         self.vote_delay_ticks = self.election_ticks;
     }
 
@@ -90,39 +90,51 @@ impl Election {
     /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
     /// first leader of each region does so until the region has a leader.
     pub(super) fn campaigns_immediately(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
-        self.campaign_eagerly &= term <= INITIAL.term && !leader_known;
-        self.campaign_eagerly && matches!(role, StateRole::Follower | StateRole::PreCandidate)
+        self.is_bootstrap_candidate &= term <= INITIAL.term && !leader_known;
+        self.is_bootstrap_candidate && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
     /// Returns whether a replica on a full or hanging disk should postpone its campaign for another tick, so that a
     /// healthier voter can win. `due` tells whether its election timer has expired. It postpones for at most one
     /// election timeout.
     pub(super) fn postpones_campaign(&mut self, due: bool) -> bool {
-        self.postponed_ticks = if due { self.postponed_ticks + 1 } else { 0 };
-        due && self.postponed_ticks <= self.election_ticks
+        self.campaign_postponed_ticks = if due { self.campaign_postponed_ticks + 1 } else { 0 };
+        due && self.campaign_postponed_ticks <= self.election_ticks
     }
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
     /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
-    pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, state: ElectionState) -> usize {
+    pub(super) fn staggered_timeout_ticks(
+        &mut self,
+        region: &Region,
+        own_peer_id: PeerId,
+        state: ElectionTimeoutInputs,
+    ) -> usize {
         // Choose a new timeout only when the term, role, leader or epoch has changed.
-        if self.timeout_inputs != Some((state, region.epoch)) {
-            self.timeout_inputs = Some((state, region.epoch));
-            self.rng_state = mix(self.rng_state.wrapping_add(state.term.0));
-            let delay = campaign_delay(region, own_peer_id, state, self.election_ticks, self.rng_state);
+        if self.timeout_cache_key != Some((state, region.epoch)) {
+            self.timeout_cache_key = Some((state, region.epoch));
+            self.rng_state = splitmix64_finalize(self.rng_state.wrapping_add(state.term.0));
+            let delay = campaign_delay_ticks(region, own_peer_id, state, self.election_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
-            self.timeout = (self.election_ticks + 1 + delay).min(2 * self.election_ticks - 1) as usize;
+            self.timeout_ticks = (self.election_ticks + 1 + delay).min(2 * self.election_ticks - 1) as usize;
         }
-        self.timeout
+        self.timeout_ticks
     }
 }
 
 /// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
 /// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
 /// not tick in step.
-fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ticks: u32, random: u64) -> u32 {
+fn campaign_delay_ticks(
+    region: &Region,
+    own_peer_id: PeerId,
+    state: ElectionTimeoutInputs,
+    ticks: u32,
+    random: u64,
+) -> u32 {
     // All replicas compute the same pseudo-random order of the voters. This voter's rank in it selects its time slot.
-    let sort_key = |peer: PeerId| mix(mix(region.id.0 ^ state.term.0.rotate_left(32)) ^ peer.0);
+    let sort_key =
+        |peer: PeerId| splitmix64_finalize(splitmix64_finalize(region.id.0 ^ state.term.0.rotate_left(32)) ^ peer.0);
     let may_campaign = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != state.leader;
     let voters = || region.peers.iter().filter(may_campaign).map(|peer| peer.id);
     let rank =
@@ -138,7 +150,7 @@ fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ti
 }
 
 /// splitmix64's finisher: every bit of the result depends on every bit of the input.
-fn mix(value: u64) -> u64 {
+fn splitmix64_finalize(value: u64) -> u64 {
     let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -163,9 +175,11 @@ mod tests {
 
     /// Returns the election timeouts, in ticks, of all peers except `leader`.
     fn timeouts(region: &Region, term: u64, leader: Option<PeerId>, ticks: u32) -> Vec<usize> {
-        let state = ElectionState { term: Term(term), role: StateRole::Follower, leader };
+        let state = ElectionTimeoutInputs { term: Term(term), role: StateRole::Follower, leader };
         let others = region.peers.iter().filter(|peer| Some(peer.id) != leader);
-        let timeout = |peer: &Peer| Election::new(ticks, peer.id.0 ^ term, true, false).timeout(region, peer.id, state);
+        let timeout = |peer: &Peer| {
+            Election::new(ticks, peer.id.0 ^ term, true, false).staggered_timeout_ticks(region, peer.id, state)
+        };
         others.map(timeout).collect()
     }
 
@@ -221,7 +235,11 @@ mod tests {
         let region = region(4, 3);
         let mut election = Election::new(TICKS, 1, true, false);
         let mut draw = |term, role| {
-            election.timeout(&region, region.peers[0].id, ElectionState { term: Term(term), role, leader: None })
+            election.staggered_timeout_ticks(
+                &region,
+                region.peers[0].id,
+                ElectionTimeoutInputs { term: Term(term), role, leader: None },
+            )
         };
         let drawn = draw(7, StateRole::Follower);
         assert!((0..100).all(|_| draw(7, StateRole::Follower) == drawn));

@@ -21,64 +21,64 @@ use super::{Replica, membership};
 use crate::clock::Instant;
 
 /// The number of idle election timeouts after which a leader asks its followers to hibernate.
-const IDLE_ELECTION_TIMEOUTS: u32 = 2;
+const HIBERNATE_AFTER_ELECTION_TIMEOUTS: u32 = 2;
 /// A read under the lease does not restart the idle count, so a region that is only read would keep falling asleep. It
 /// counts as in use if a read wakes it again within this many election timeouts.
 const READ_WINDOW_ELECTION_TIMEOUTS: u32 = 6;
 /// The number of election timeouts for which a region in use stays awake.
-const IN_USE_ELECTION_TIMEOUTS: u32 = 30;
+const STAY_AWAKE_ELECTION_TIMEOUTS: u32 = 30;
 
 /// A replica's hibernation state.
 #[derive(Default)]
 pub(super) struct Hibernation {
-    hibernating: bool,
+    is_hibernating: bool,
     /// When this follower began to hibernate; `None` once it has heard from the leader again. If the leader's store
     /// fails, the election timeout is counted from this time.
-    quiet_since: Option<Instant>,
+    leader_silent_since: Option<Instant>,
     idle_ticks: u32,
     /// The followers that have agreed to hibernate.
     peers_ready_to_hibernate: BTreeSet<PeerId>,
     /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
     post_wake_grace_ticks: u32,
     /// Until when a wake-up by a read shows that the region is in use.
-    read_window_end: Option<Instant>,
+    read_activity_window_end: Option<Instant>,
     /// The remaining ticks for which a region in use stays awake.
     stay_awake_ticks: u32,
 }
 
 impl Hibernation {
     /// Leaves hibernation and resets the idle count.
-    fn end(&mut self) {
-        self.hibernating = false;
+    fn wake_up(&mut self) {
+        self.is_hibernating = false;
         self.idle_ticks = 0;
         self.peers_ready_to_hibernate.clear();
     }
 
-    /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
+    /// Records that a message from the leader has arrived, so that `leader_silent_since` no longer applies.
     pub(super) fn on_leader_message(&mut self) {
-        self.quiet_since = None;
+        self.leader_silent_since = None;
     }
 }
 
 impl Replica {
     /// Returns whether the replica hibernates, and so needs no ticks.
     pub(crate) fn is_hibernating(&self) -> bool {
-        self.hibernation.hibernating
+        self.hibernation.is_hibernating
     }
 
     /// Wakes the replica, and restarts its idle count.
     pub(super) fn wake(&mut self) {
         if self.is_hibernating() && self.is_leader() {
             // Give peers a full timeout to respond, and forget which of them were active before hibernation.
-            self.node.raft.election_elapsed = 0;
+            self.raw_node.raft.election_elapsed = 0;
             self.hibernation.post_wake_grace_ticks = self.config.election_ticks;
             for peer in self.region.peers.iter().filter(|peer| peer.id != self.peer.id) {
-                if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.0) {
+                if let Some(progress) = self.raw_node.raft.mut_prs().get_mut(peer.id.0) {
                     progress.recent_active = false;
                 }
             }
         }
-        self.hibernation.end();
+        self.hibernation.wake_up();
     }
 
     /// Like [`Self::wake`], for a ReadIndex request.
@@ -88,8 +88,8 @@ impl Replica {
             let ticks = self.config.election_ticks;
             // A second wake-up within the window shows that the region is being read, so it stays awake for a while.
             state.stay_awake_ticks =
-                if state.read_window_end > Some(now) { IN_USE_ELECTION_TIMEOUTS * ticks } else { 0 };
-            state.read_window_end =
+                if state.read_activity_window_end > Some(now) { STAY_AWAKE_ELECTION_TIMEOUTS * ticks } else { 0 };
+            state.read_activity_window_end =
                 Some(now + self.config.tick * (state.stay_awake_ticks + READ_WINDOW_ELECTION_TIMEOUTS * ticks));
         }
         self.wake();
@@ -102,14 +102,16 @@ impl Replica {
 
     /// Returns whether the replica has applied its whole log and has no pending work.
     fn is_idle(&self) -> bool {
-        let log = &self.node.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let last = log.last_index();
-        let applied = self.applied.index.0;
+        let applied = self.applied_position.index.0;
         let is_log_settled = log.committed == last
             && applied == last
             && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
-        let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
-        let is_changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
+        let has_requests = self.proposals.has_pending()
+            || self.read_index_queue.len() > 0
+            || self.admin_changes.has_pending_change_or_transfer();
+        let is_changing = membership::is_joint(&self.region) || self.raw_node.raft.lead_transferee.is_some();
 
         is_log_settled
             && !has_requests
@@ -122,8 +124,8 @@ impl Replica {
 
     /// Whether every peer has all of the log.
     fn are_all_peers_caught_up(&self) -> bool {
-        let last = self.node.raft.raft_log.last_index();
-        self.node.raft.prs().iter().all(|(_, progress)| progress.matched == last)
+        let last = self.raw_node.raft.raft_log.last_index();
+        self.raw_node.raft.prs().iter().all(|(_, progress)| progress.matched == last)
     }
 
     /// Counts one more tick for which this leader has been idle. The leader hibernates once it has been idle long
@@ -133,7 +135,7 @@ impl Replica {
         self.hibernation.stay_awake_ticks = self.hibernation.stay_awake_ticks.saturating_sub(1);
 
         if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
-            self.hibernation.end();
+            self.hibernation.wake_up();
             return;
         }
         // A leader that has been idle long enough asks its followers, in its heartbeats, to hibernate. It stops ticking
@@ -144,14 +146,14 @@ impl Replica {
         if self.wants_to_hibernate() && others.all(|peer| self.hibernation.peers_ready_to_hibernate.contains(&peer.id))
         {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
-            self.hibernation.hibernating = true;
-            self.node.mut_store().release_cache(self.applied.index);
+            self.hibernation.is_hibernating = true;
+            self.raw_node.mut_store().release_cache(self.applied_position.index);
         }
     }
 
     fn wants_to_hibernate(&self) -> bool {
         self.hibernation.stay_awake_ticks == 0
-            && self.hibernation.idle_ticks >= IDLE_ELECTION_TIMEOUTS * self.config.election_ticks
+            && self.hibernation.idle_ticks >= HIBERNATE_AFTER_ELECTION_TIMEOUTS * self.config.election_ticks
     }
 
     /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the
@@ -189,14 +191,14 @@ impl Replica {
     pub(super) fn hibernate_if_caught_up(&mut self, now: Instant, commit: u64) {
         // The vote delay after a restart is counted in ticks, so it would not end during hibernation.
         let is_follower = !self.is_leader()
-            && self.node.raft.leader_id != raft::INVALID_ID
+            && self.raw_node.raft.leader_id != raft::INVALID_ID
             && !self.election.is_in_restart_vote_delay();
-        let is_caught_up = self.node.raft.raft_log.last_index() == commit && self.is_idle();
+        let is_caught_up = self.raw_node.raft.raft_log.last_index() == commit && self.is_idle();
 
         if self.config.hibernates && is_follower && is_caught_up {
-            self.hibernation.hibernating = true;
-            self.node.mut_store().release_cache(self.applied.index);
-            self.hibernation.quiet_since = Some(now);
+            self.hibernation.is_hibernating = true;
+            self.raw_node.mut_store().release_cache(self.applied_position.index);
+            self.hibernation.leader_silent_since = Some(now);
         } else {
             self.wake();
         }
@@ -212,15 +214,16 @@ impl Replica {
             return self.wake_if_quorum_lost(is_alive);
         }
 
-        // `quiet_since` is when this follower began to hibernate. It is unset if the leader has been heard since.
-        let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
+        // `leader_silent_since` is when this follower began to hibernate. It is unset if the leader has been heard
+        // since.
+        let Some(since) = self.hibernation.leader_silent_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
 
         let quiet_ticks = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
         // Count the hibernation towards the election timer, but for at most one election timeout. Otherwise all voters
         // would be overdue, and would campaign at the same moment.
         let quiet_ticks = usize::try_from(quiet_ticks).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
-        self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet_ticks);
+        self.raw_node.raft.election_elapsed = self.raw_node.raft.election_elapsed.max(quiet_ticks);
         self.wake();
         true
     }

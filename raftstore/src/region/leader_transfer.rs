@@ -23,17 +23,17 @@ pub(super) const MAX_TRANSFEREE_LAG_ENTRIES: u64 = 128;
 /// A leader transfer that a caller waits for.
 #[derive(Debug)]
 pub(super) struct PendingLeaderTransfer {
-    pub(super) ticket: RequestId,
-    pub(super) to: PeerId,
-    pub(super) store: StoreId,
+    pub(super) request_id: RequestId,
+    pub(super) transferee: PeerId,
+    pub(super) transferee_store: StoreId,
     /// The ticks until the current stage times out.
     pub(super) ticks_left: u32,
-    pub(super) stage: Stage,
+    pub(super) stage: LeaderTransferStage,
 }
 
 /// The stage of a leader transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum LeaderTransferStage {
     /// Waiting for the target peer to catch up.
     CatchingUp,
     /// raft-rs is executing the transfer.
@@ -46,10 +46,11 @@ impl Replica {
     /// Picks the next leader: a responsive, caught-up voter on a store that `may_lead` accepts. The choice varies with
     /// the region id, so that this store's leaders do not all move to the same store.
     fn pick_transferee(&self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> Option<PeerId> {
-        let last = self.node.raft.raft_log.last_index();
+        let last = self.raw_node.raft.raft_log.last_index();
         let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= MAX_TRANSFEREE_LAG_ENTRIES;
         let is_eligible = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && may_lead(peer.store));
-        let candidates: Vec<_> = self.progress(now).into_iter().filter(|p| is_caught_up(p) && is_eligible(p)).collect();
+        let candidates: Vec<_> =
+            self.peer_progress(now).into_iter().filter(|p| is_caught_up(p) && is_eligible(p)).collect();
         candidates.get(self.region.id.0 as usize % candidates.len().max(1)).map(|p| p.peer)
     }
 
@@ -61,20 +62,21 @@ impl Replica {
     /// demotion. A learner must not stay leader, because it could not campaign again after losing its quorum.
     pub(super) fn resign_as_learner(&mut self, now: Instant) {
         let is_learner = self.is_leader() && self.peer.role == PeerRole::Learner;
-        if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.has_region_change() {
+        if !is_learner || self.raw_node.raft.lead_transferee.is_some() || self.admin_changes.has_pending_region_change()
+        {
             return;
         }
 
         if let Some(transferee) = self.pick_transferee(now, |_| true) {
             info!(region = self.region.id.0, peer = self.peer.id.0, to = transferee.0, "a learner that leads resigns");
-            self.node.transfer_leader(transferee.0);
+            self.raw_node.transfer_leader(transferee.0);
         }
     }
 
     /// Starts to transfer the leadership away, because this store is not fit to lead. `may_lead` tells which stores
     /// are fit to lead. Returns whether it took any action.
     pub(crate) fn resign_leadership(&mut self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> bool {
-        if self.node.raft.lead_transferee.is_some() || self.config.has_planted_bug(Planted::LeadOnFullDisk) {
+        if self.raw_node.raft.lead_transferee.is_some() || self.config.has_planted_bug(Planted::LeadOnFullDisk) {
             return false;
         }
 
@@ -94,7 +96,7 @@ impl Replica {
             to = transferee.0,
             "a leader whose store can't write resigns"
         );
-        self.node.transfer_leader(transferee.0);
+        self.raw_node.transfer_leader(transferee.0);
         true
     }
 
@@ -102,7 +104,7 @@ impl Replica {
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn postpone_campaign(&mut self) {
         let may_postpone = !self.is_leader() && !self.is_sole_voter();
-        let raft = &mut self.node.raft;
+        let raft = &mut self.raw_node.raft;
         let due = may_postpone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if self.election.postpones_campaign(due) {
             // Take back the tick that would make the timer expire.

@@ -48,7 +48,7 @@ pub(super) fn split_send_time(mut context: Bytes) -> Option<(Instant, Bytes)> {
 pub(super) struct Lease {
     duration: Duration,
     term: Term,
-    since: Instant,
+    leader_since: Instant,
     /// The send time of the latest heartbeat that each peer has acknowledged.
     acked_send_times: BTreeMap<PeerId, Instant>,
     timeout_now_sent: bool,
@@ -59,22 +59,22 @@ impl Lease {
         Lease {
             duration,
             term: Term(0),
-            since: Instant::default(),
+            leader_since: Instant::default(),
             acked_send_times: BTreeMap::new(),
             timeout_now_sent: false,
         }
     }
 
     /// Resets the lease at the start of a leadership term.
-    pub(super) fn start(&mut self, term: Term, now: Instant) {
+    pub(super) fn reset_for_term(&mut self, term: Term, now: Instant) {
         debug_assert!(term > self.term, "a lease that was given up never returns in the same term");
-        *self = Lease { term, since: now, ..Lease::new(self.duration) };
+        *self = Lease { term, leader_since: now, ..Lease::new(self.duration) };
     }
 
     /// Records that a peer has responded to the heartbeat sent at `sent`. The response is ignored if `sent` is in the
     /// future, or is from before this replica became leader.
-    pub(super) fn acknowledge(&mut self, peer: PeerId, sent: Instant, now: Instant) {
-        if self.since <= sent && sent <= now {
+    pub(super) fn record_heartbeat_ack(&mut self, peer: PeerId, sent: Instant, now: Instant) {
+        if self.leader_since <= sent && sent <= now {
             let latest = self.acked_send_times.entry(peer).or_default();
             *latest = (*latest).max(sent);
         }
@@ -86,7 +86,7 @@ impl Lease {
     }
 
     /// Gives up the lease for the rest of the term, because after TimeoutNow another peer may be elected at any time.
-    pub(super) fn end_for_this_term(&mut self) {
+    pub(super) fn revoke_for_term(&mut self) {
         self.timeout_now_sent = true;
     }
 
@@ -149,24 +149,24 @@ mod tests {
     fn it_counts_from_the_sending_that_a_majority_acknowledged() {
         let region = region(&[PeerRole::Voter; 3]);
         let mut lease = Lease::new(Duration::from_millis(900));
-        lease.start(Term(7), at(100));
+        lease.reset_for_term(Term(7), at(100));
         let until = |lease: &Lease, now| lease.expiry(&region, PeerId(1), Term(7), at(now));
         assert_eq!(until(&lease, 200), None);
 
-        lease.acknowledge(PeerId(2), at(50), at(210));
+        lease.record_heartbeat_ack(PeerId(2), at(50), at(210));
         assert_eq!(until(&lease, 210), None, "a stamp from before this leadership");
-        lease.acknowledge(PeerId(2), at(150), at(240));
+        lease.record_heartbeat_ack(PeerId(2), at(150), at(240));
         assert_eq!(until(&lease, 250), Some(at(1050)));
 
-        lease.acknowledge(PeerId(3), at(200), at(260));
-        lease.acknowledge(PeerId(3), at(120), at(270));
+        lease.record_heartbeat_ack(PeerId(3), at(200), at(260));
+        lease.record_heartbeat_ack(PeerId(3), at(120), at(270));
         assert_eq!(until(&lease, 280), Some(at(1100)), "an older acknowledgement changes nothing");
 
-        lease.acknowledge(PeerId(2), at(5000), at(300));
+        lease.record_heartbeat_ack(PeerId(2), at(5000), at(300));
         assert_eq!(until(&lease, 300), Some(at(1100)), "a stamp from the future is not ours");
 
         assert_eq!(lease.expiry(&region, PeerId(1), Term(8), at(300)), None);
-        lease.end_for_this_term();
+        lease.revoke_for_term();
         assert_eq!(until(&lease, 300), None);
     }
 
@@ -174,11 +174,11 @@ mod tests {
     fn in_a_joint_state_both_majorities_count() {
         let region = region(&[PeerRole::Voter, PeerRole::IncomingVoter, PeerRole::DemotingVoter, PeerRole::Learner]);
         let mut lease = Lease::new(Duration::from_millis(900));
-        lease.start(Term(7), at(0));
-        lease.acknowledge(PeerId(2), at(10), at(20));
-        lease.acknowledge(PeerId(4), at(10), at(20));
+        lease.reset_for_term(Term(7), at(0));
+        lease.record_heartbeat_ack(PeerId(2), at(10), at(20));
+        lease.record_heartbeat_ack(PeerId(4), at(10), at(20));
         assert_eq!(lease.expiry(&region, PeerId(1), Term(7), at(20)), None);
-        lease.acknowledge(PeerId(3), at(15), at(20));
+        lease.record_heartbeat_ack(PeerId(3), at(15), at(20));
         assert_eq!(lease.expiry(&region, PeerId(1), Term(7), at(20)), Some(at(910)));
     }
 

@@ -17,31 +17,32 @@ use crate::log::{LogEngine, LogState, Position};
 /// The size of the entry caches of all replicas on a store together, in bytes. The caches serve followers that are
 /// slightly behind. Entries that are not yet persisted or applied are kept even above this size, and are bounded by the
 /// proposal limits and the limit on the apply backlog.
-const STORE_CACHE_BYTES: usize = 256 << 20;
-/// The minimum and maximum size of one replica's entry cache, in bytes. Each gets a share of `STORE_CACHE_BYTES`.
+const STORE_ENTRY_CACHE_BYTES: usize = 256 << 20;
+/// The minimum and maximum size of one replica's entry cache, in bytes. Each gets a share of `STORE_ENTRY_CACHE_BYTES`.
 const REPLICA_CACHE_BYTES_RANGE: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
 
 /// Returns the entry cache size of each replica, in bytes, on a store with this many replicas.
 pub(crate) fn cache_bytes_per_replica(replicas: usize) -> usize {
-    (STORE_CACHE_BYTES / replicas.max(1)).clamp(*REPLICA_CACHE_BYTES_RANGE.start(), *REPLICA_CACHE_BYTES_RANGE.end())
+    (STORE_ENTRY_CACHE_BYTES / replicas.max(1))
+        .clamp(*REPLICA_CACHE_BYTES_RANGE.start(), *REPLICA_CACHE_BYTES_RANGE.end())
 }
 
 /// The log of one replica.
 pub(crate) struct LogStorage {
     region: RegionId,
-    log: Arc<dyn LogEngine>,
+    log_engine: Arc<dyn LogEngine>,
     hard_state: HardState,
     conf_state: ConfState,
-    truncated: Position,
-    last: Position,
+    truncated_position: Position,
+    last_position: Position,
     /// The most recent entries of the log, without gaps.
-    cache: VecDeque<Entry>,
+    entry_cache: VecDeque<Entry>,
     cache_bytes: usize,
-    cache_bytes_max: usize,
+    max_cache_bytes: usize,
     /// The snapshot that raft-rs may send to peers that need truncated entries.
     offered_snapshot: Option<Snapshot>,
     /// The peers for which raft-rs asked for a snapshot while no suitable one was built.
-    wants_snapshot: RefCell<Vec<PeerId>>,
+    peers_needing_snapshot: RefCell<Vec<PeerId>>,
 }
 
 impl LogStorage {
@@ -57,25 +58,25 @@ impl LogStorage {
         let hard_state = HardState { commit: commit.0, ..state.hard_state };
         LogStorage {
             region,
-            log,
+            log_engine: log,
             hard_state,
             conf_state,
-            truncated: state.truncated,
-            last: state.last,
-            cache: VecDeque::new(),
+            truncated_position: state.truncated,
+            last_position: state.last,
+            entry_cache: VecDeque::new(),
             cache_bytes: 0,
-            cache_bytes_max,
+            max_cache_bytes: cache_bytes_max,
             offered_snapshot: None,
-            wants_snapshot: RefCell::default(),
+            peers_needing_snapshot: RefCell::default(),
         }
     }
 
-    pub(crate) fn last(&self) -> Position {
-        self.last
+    pub(crate) fn last_position(&self) -> Position {
+        self.last_position
     }
 
-    pub(crate) fn truncated(&self) -> Position {
-        self.truncated
+    pub(crate) fn truncated_position(&self) -> Position {
+        self.truncated_position
     }
 
     pub(crate) fn hard_state(&self) -> &HardState {
@@ -87,8 +88,8 @@ impl LogStorage {
     }
 
     /// The peers for which raft-rs wanted a snapshot since the last call and did not get one.
-    pub(crate) fn take_wants_snapshot(&self) -> Vec<PeerId> {
-        self.wants_snapshot.take()
+    pub(crate) fn take_peers_needing_snapshot(&self) -> Vec<PeerId> {
+        self.peers_needing_snapshot.take()
     }
 
     /// Sets or withdraws the snapshot that raft-rs gets when it asks for one to send to a peer.
@@ -98,10 +99,10 @@ impl LogStorage {
 
     /// Restarts the log, empty, after a snapshot at `position`. The log engine has already been reset.
     pub(crate) fn reset_to_snapshot(&mut self, position: Position, conf_state: ConfState) {
-        self.truncated = position;
-        self.last = position;
+        self.truncated_position = position;
+        self.last_position = position;
         self.conf_state = conf_state;
-        self.cache.clear();
+        self.entry_cache.clear();
         self.cache_bytes = 0;
     }
 
@@ -110,7 +111,7 @@ impl LogStorage {
     fn is_snapshot_usable(&self, snapshot: &Snapshot, request_index: u64, to: u64) -> bool {
         let metadata = snapshot.get_metadata();
         let conf = metadata.get_conf_state();
-        metadata.index >= self.truncated.index.0.max(request_index)
+        metadata.index >= self.truncated_position.index.0.max(request_index)
             && [&conf.voters, &conf.voters_outgoing, &conf.learners].iter().any(|peers| peers.contains(&to))
     }
 
@@ -119,63 +120,64 @@ impl LogStorage {
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         assert!(
-            self.truncated.index.0 < first.index && first.index <= self.last.index.0 + 1,
+            self.truncated_position.index.0 < first.index && first.index <= self.last_position.index.0 + 1,
             "{}: entry {} does not join the log {:?}..{:?}",
             self.region,
             first.index,
-            self.truncated,
-            self.last,
+            self.truncated_position,
+            self.last_position,
         );
 
         // A new leader's entries overwrite the conflicting end of the log.
-        while let Some(dropped) = self.cache.pop_back_if(|entry| entry.index >= first.index) {
+        while let Some(dropped) = self.entry_cache.pop_back_if(|entry| entry.index >= first.index) {
             self.cache_bytes -= entry_size(&dropped);
         }
 
-        self.last = Position { index: LogIndex(last.index), term: Term(last.term) };
+        self.last_position = Position { index: LogIndex(last.index), term: Term(last.term) };
         for entry in entries {
             self.cache_bytes += entry_size(entry);
-            self.cache.push_back(entry.clone());
+            self.entry_cache.push_back(entry.clone());
         }
     }
 
     /// Evicts cached entries up to `settled` (persisted and applied) while the cache is too big.
     pub(crate) fn shrink_cache(&mut self, settled: LogIndex) {
-        while self.cache_bytes > self.cache_bytes_max && self.cache.front().is_some_and(|e| e.index <= settled.0) {
-            let dropped = self.cache.pop_front().expect("it has a front");
+        while self.cache_bytes > self.max_cache_bytes && self.entry_cache.front().is_some_and(|e| e.index <= settled.0)
+        {
+            let dropped = self.entry_cache.pop_front().expect("it has a front");
             self.cache_bytes -= entry_size(&dropped);
         }
     }
 
     /// Evicts all cached entries up to `settled` (persisted and applied), and frees their room.
     pub(crate) fn release_cache(&mut self, settled: LogIndex) {
-        while let Some(dropped) = self.cache.pop_front_if(|entry| entry.index <= settled.0) {
+        while let Some(dropped) = self.entry_cache.pop_front_if(|entry| entry.index <= settled.0) {
             self.cache_bytes -= entry_size(&dropped);
         }
-        self.cache.shrink_to_fit();
+        self.entry_cache.shrink_to_fit();
     }
 
     /// Drops the entries up to `position`. The caller also truncates the log engine.
     pub(crate) fn truncate(&mut self, position: Position) {
         debug_assert!(
-            self.truncated.index < position.index && position.index <= self.last.index,
+            self.truncated_position.index < position.index && position.index <= self.last_position.index,
             "a truncation ends inside the log"
         );
-        self.truncated = position;
-        while let Some(dropped) = self.cache.pop_front_if(|entry| entry.index <= position.index.0) {
+        self.truncated_position = position;
+        while let Some(dropped) = self.entry_cache.pop_front_if(|entry| entry.index <= position.index.0) {
             self.cache_bytes -= entry_size(&dropped);
         }
     }
 
-    fn cached(&self, index: u64) -> Option<&Entry> {
-        let first = self.cache.front()?.index;
-        self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
+    fn cached_entry(&self, index: u64) -> Option<&Entry> {
+        let first = self.entry_cache.front()?.index;
+        self.entry_cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
     /// Reads the entries in `low..high` from the log engine, bypassing the cache. `max_bytes` may cut the result short.
-    fn read(&self, low: u64, high: u64, max_bytes: u64) -> raft::Result<Vec<Entry>> {
+    fn read_from_log_engine(&self, low: u64, high: u64, max_bytes: u64) -> raft::Result<Vec<Entry>> {
         let mut entries = Vec::new();
-        self.log
+        self.log_engine
             .entries(self.region, LogIndex(low), LogIndex(high), max_bytes, &mut entries)
             .map_err(|e| Error::Store(StorageError::Other(Box::new(e))))?;
         Ok(entries)
@@ -199,20 +201,20 @@ impl Storage for LogStorage {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.truncated.index.0 {
+        if low <= self.truncated_position.index.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        if high > self.last.index.0 + 1 {
+        if high > self.last_position.index.0 + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
 
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
         // If `low` is not cached, read from the log engine, but only up to where the cache begins: later entries may
         // not be on disk yet.
-        let Some(first) = self.cache.front().map(|entry| entry.index).filter(|&first| first <= low) else {
+        let Some(first) = self.entry_cache.front().map(|entry| entry.index).filter(|&first| first <= low) else {
             // Returning fewer entries than requested is fine: raft-rs asks again for the rest.
-            let cached_from = self.cache.front().map_or(high, |entry| entry.index.min(high));
-            return self.read(low, cached_from, max_bytes);
+            let cached_from = self.entry_cache.front().map_or(high, |entry| entry.index.min(high));
+            return self.read_from_log_engine(low, cached_from, max_bytes);
         };
 
         let mut bytes = 0;
@@ -222,36 +224,36 @@ impl Storage for LogStorage {
             bytes += u64::from(entry.compute_size());
             *i == 0 || bytes <= max_bytes
         };
-        Ok(self.cache.range(range).enumerate().take_while(fits).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.entry_cache.range(range).enumerate().take_while(fits).map(|(_, entry)| entry.clone()).collect())
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.truncated.index.0 {
-            return Ok(self.truncated.term.0);
+        if index == self.truncated_position.index.0 {
+            return Ok(self.truncated_position.term.0);
         }
-        if index == self.last.index.0 {
-            return Ok(self.last.term.0);
+        if index == self.last_position.index.0 {
+            return Ok(self.last_position.term.0);
         }
 
-        if index < self.truncated.index.0 {
+        if index < self.truncated_position.index.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        if index > self.last.index.0 {
+        if index > self.last_position.index.0 {
             return Err(Error::Store(StorageError::Unavailable));
         }
 
-        match self.cached(index) {
+        match self.cached_entry(index) {
             Some(entry) => Ok(entry.term),
-            None => Ok(self.read(index, index + 1, u64::MAX)?[0].term),
+            None => Ok(self.read_from_log_engine(index, index + 1, u64::MAX)?[0].term),
         }
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.truncated.index.0 + 1)
+        Ok(self.truncated_position.index.0 + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last.index.0)
+        Ok(self.last_position.index.0)
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
@@ -261,7 +263,7 @@ impl Storage for LogStorage {
             return Ok(offered.clone());
         }
         // Note the request, so that the replica starts building a snapshot. raft-rs asks again later.
-        self.wants_snapshot.borrow_mut().push(PeerId(to));
+        self.peers_needing_snapshot.borrow_mut().push(PeerId(to));
         Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }

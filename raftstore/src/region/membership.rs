@@ -43,7 +43,7 @@ pub(crate) fn incoming_voters(peers: &[Peer]) -> impl Iterator<Item = PeerId> {
 
 /// Breaks a requested membership change into steps of one Raft configuration change each. Fails with the reason if the
 /// request is invalid, for example if it demotes or removes the current `leader`.
-pub(crate) fn plan_steps(
+pub(crate) fn plan_conf_change_steps(
     region: &Region,
     leader: PeerId,
     changes: &[PeerChange],
@@ -66,7 +66,7 @@ pub(crate) fn plan_steps(
         let is_voter = existing_peer.is_some_and(|p| p.role == PeerRole::Voter);
         match change {
             PeerChange::AddLearner(peer) => {
-                check_addition(region, peer)?;
+                check_can_add_peer(region, peer)?;
                 adds.push_back(ConfChangeStep(vec![change]));
             }
             _ if existing_peer.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
@@ -111,7 +111,7 @@ fn added_store(change: &PeerChange) -> Option<StoreId> {
 }
 
 /// Checks that `peer` can join the region: it is a learner with nonzero ids, and its id and store are not in use.
-fn check_addition(region: &Region, peer: Peer) -> Result<(), String> {
+fn check_can_add_peer(region: &Region, peer: Peer) -> Result<(), String> {
     if peer.role != PeerRole::Learner || peer.id.0 == 0 || peer.store.0 == 0 {
         return Err(format!("{} on {} is not a learner with ids: peers begin as learners", peer.id, peer.store));
     }
@@ -131,7 +131,7 @@ impl ConfChangeStep {
     }
 
     /// Returns the learners that this membership change step promotes to voters.
-    pub(crate) fn promoted(&self) -> impl Iterator<Item = PeerId> {
+    pub(crate) fn promoted_learners(&self) -> impl Iterator<Item = PeerId> {
         self.0.iter().filter_map(|c| match c {
             PeerChange::Promote(id) => Some(*id),
             _ => None,
@@ -153,7 +153,7 @@ impl ConfChangeStep {
     }
 
     /// Converts this membership change step to raft-rs's `ConfChangeV2`.
-    pub(crate) fn conf_change(&self) -> ConfChangeV2 {
+    pub(crate) fn to_conf_change(&self) -> ConfChangeV2 {
         let mut conf_change = ConfChangeV2::default();
         // `Explicit` keeps raft-rs from leaving the joint state by itself; the leader proposes that separately.
         if self.is_joint() {
@@ -193,7 +193,7 @@ pub(crate) fn peers_after_leaving_joint(region: &Region) -> Vec<Peer> {
 }
 
 /// Returns the region with new peers. Its conf_ver grows by the number of peers added, removed or changed.
-pub(crate) fn with_peers(region: &Region, peers: Vec<Peer>) -> Region {
+pub(crate) fn region_with_peers(region: &Region, peers: Vec<Peer>) -> Region {
     let added_or_changed = peers.iter().filter(|p| region.peer(p.id) != Some(**p)).count();
     let removed = region.peers.iter().filter(|p| !peers.iter().any(|q| q.id == p.id)).count();
     let steps = (added_or_changed + removed).max(1) as u64;
@@ -252,27 +252,27 @@ mod tests {
     fn a_swap_is_a_joint_state_and_then_a_removal() {
         let before = region(&[PeerRole::Voter, PeerRole::Voter, PeerRole::Voter, PeerRole::Learner]);
         let changes = [PeerChange::Promote(PeerId(4)), PeerChange::Remove(PeerId(3))];
-        let mut steps = plan_steps(&before, PeerId(1), &changes).unwrap();
+        let mut steps = plan_conf_change_steps(&before, PeerId(1), &changes).unwrap();
         let joint = steps.pop_front().unwrap();
-        assert!(joint.is_joint() && joint.promoted().eq([PeerId(4)]));
-        let during = with_peers(&before, joint.peers_after(&before));
+        assert!(joint.is_joint() && joint.promoted_learners().eq([PeerId(4)]));
+        let during = region_with_peers(&before, joint.peers_after(&before));
         assert_eq!(during.epoch.conf_ver, 3);
         assert_eq!(incoming_voters(&during.peers).collect::<Vec<_>>(), [PeerId(1), PeerId(2), PeerId(4)]);
         let state = conf_state(&during);
         assert_eq!((state.voters, state.voters_outgoing, state.learners_next), (vec![1, 2, 4], vec![1, 2, 3], vec![3]));
 
-        let left = with_peers(&during, peers_after_leaving_joint(&during));
+        let left = region_with_peers(&during, peers_after_leaving_joint(&during));
         assert_eq!((left.epoch.conf_ver, left.peers[2].role), (5, PeerRole::Learner));
 
         let removal = steps.pop_front().unwrap();
         assert!(!removal.is_joint() && steps.is_empty());
-        let after = with_peers(&left, removal.peers_after(&left));
+        let after = region_with_peers(&left, removal.peers_after(&left));
         assert_eq!((after.epoch.conf_ver, after.peers.len()), (6, 3));
     }
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let refused = |changes: &[PeerChange]| plan_steps(&region(&THREE), PeerId(1), changes).unwrap_err();
+        let refused = |changes: &[PeerChange]| plan_conf_change_steps(&region(&THREE), PeerId(1), changes).unwrap_err();
         let add = |id, store| PeerChange::AddLearner(Peer { store: StoreId(store), ..peer(id, PeerRole::Learner) });
         assert!(refused(&[]).contains("1 peer or more"));
         assert!(refused(&[PeerChange::Remove(PeerId(1))]).contains("hand its leadership over"));

@@ -30,7 +30,7 @@ use proto::{Epoch, KeyRange, LogIndex, PD_REGION, Peer, PeerRole, Region, Region
 use raft::{RaftLog, eraftpb::Entry};
 use tracing::{debug, info};
 
-use super::{Replica, change::refused, log_storage::LogStorage, outbox::Outbox};
+use super::{Replica, change::admin_refusal_error, log_storage::LogStorage, outbox::Outbox};
 use crate::{
     api::{AdminError, PeerProgress},
     clock::Instant,
@@ -42,7 +42,7 @@ use crate::{
 
 /// The timeout of a merge, in election timeouts. It is short because the source region serves no requests during a
 /// merge.
-const MERGE_ELECTION_TIMEOUTS: u32 = 2;
+const MAX_MERGE_ELECTION_TIMEOUTS: u32 = 2;
 /// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
 const MAX_MERGE_LAG_ENTRIES: u64 = 128;
 /// The Raft entry context that identifies a CommitMerge. Other commands have no context.
@@ -93,34 +93,35 @@ impl MergeState {
     }
 }
 
-/// A replica's in-memory merge state, with the persisted `record` and any committed entries whose apply must wait.
+/// A replica's in-memory merge state, with the persisted `applied_state` and any committed entries whose apply must
+/// wait.
 #[derive(Default)]
 pub(super) struct MergeProgress {
-    pub(super) record: MergeState,
+    pub(super) applied_state: MergeState,
     /// The ticks since the merge was prepared or the leadership last changed.
-    ticks: u32,
+    elapsed_ticks: u32,
     /// The ticks until the source's leader may again ask the target region to commit or abandon the merge.
-    retry_ticks: u32,
+    ticks_until_retry: u32,
     /// Whether the region that this one wants to merge into has answered that it will never commit the merge.
-    rejected_by_target: bool,
+    is_rejected_by_target: bool,
     /// The term in which a rollback was proposed, if one was.
-    rollback: Option<Term>,
+    rollback_proposed_term: Option<Term>,
     deferred_entries: Option<DeferredEntries>,
     /// Set if this region is known to have been merged into a neighbour: that neighbour's id, and its epoch version
     /// after the merge.
-    merged_away: Option<(RegionId, u64)>,
+    merged_into: Option<(RegionId, u64)>,
 }
 
 /// Committed entries, starting with a CommitMerge, that wait for the source's local replica to catch up.
 struct DeferredEntries {
     entries: Vec<Entry>,
-    change: wire::RegionChange,
-    commit: wire::CommitMerge,
+    region_change: wire::RegionChange,
+    commit_merge: wire::CommitMerge,
 }
 
 /// The condition that a committed CommitMerge entry waits for before it is applied.
 #[derive(Debug, PartialEq)]
-pub(crate) enum CommitMergeWait {
+pub(crate) enum CommitMergePrecondition {
     /// The CommitMerge entry waits for earlier entries of the target's log to be applied.
     EarlierEntries,
     /// The CommitMerge entry waits for nothing, because it is invalid or will be refused when it is applied.
@@ -132,21 +133,26 @@ pub(crate) enum CommitMergeWait {
 
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
-    pub(super) fn set_merge_record(&mut self, record: MergeState) {
+    pub(super) fn set_applied_state(&mut self, record: MergeState) {
         let deferred_entries = self.deferred_entries.take();
-        let merged_away = self.merged_away;
-        *self = MergeProgress { record, deferred_entries, merged_away, ..MergeProgress::default() };
+        let merged_away = self.merged_into;
+        *self = MergeProgress {
+            applied_state: record,
+            deferred_entries,
+            merged_into: merged_away,
+            ..MergeProgress::default()
+        };
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
     pub(super) fn on_leader_change(&mut self) {
-        self.ticks = 0;
-        self.retry_ticks = 0;
-        self.rollback = None;
+        self.elapsed_ticks = 0;
+        self.ticks_until_retry = 0;
+        self.rollback_proposed_term = None;
     }
 
     pub(super) fn is_prepared(&self) -> bool {
-        self.record.prepared.is_some()
+        self.applied_state.prepared.is_some()
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -196,7 +202,7 @@ fn adjacent_union(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
 }
 
 /// Returns the region with its epoch version incremented, as after PrepareMerge, RollbackMerge or AbandonMerge.
-pub(crate) fn with_next_version(region: &Region) -> Region {
+pub(crate) fn with_next_epoch_version(region: &Region) -> Region {
     let epoch = Epoch { version: region.epoch.version + 1, ..region.epoch };
     Region { epoch, ..region.clone() }
 }
@@ -226,23 +232,23 @@ fn has_entry(log: &RaftLog<LogStorage>, position: Position) -> bool {
 
 impl Replica {
     /// Sets the merge state, as loaded from disk or from a snapshot.
-    pub(crate) fn restore_merges(&mut self, record: MergeState) {
-        self.changes.merge_progress.set_merge_record(record);
+    pub(crate) fn restore_merge_state(&mut self, record: MergeState) {
+        self.admin_changes.merge_progress.set_applied_state(record);
     }
 
     /// Returns this region's pending merge into a neighbour, if it has applied a PrepareMerge entry.
     pub(crate) fn prepared_merge(&self) -> Option<&PreparedMerge> {
-        self.changes.merge_progress.record.prepared.as_deref()
+        self.admin_changes.merge_progress.applied_state.prepared.as_deref()
     }
 
     /// Returns whether the region serves no requests, because it has applied PrepareMerge and waits to be merged away.
     pub(super) fn has_prepared_merge(&self) -> bool {
-        self.changes.merge_progress.is_prepared()
+        self.admin_changes.merge_progress.is_prepared()
     }
 
     /// Returns whether the region refuses reads because it is being merged into a neighbour. Tests can turn this off by
     /// injecting the bug `MergeSourceStillRead`.
-    pub(super) fn refuses_reads(&self) -> bool {
+    pub(super) fn merge_blocks_reads(&self) -> bool {
         self.has_prepared_merge() && !self.config.has_planted_bug(Planted::MergeSourceStillRead)
     }
 
@@ -257,39 +263,43 @@ impl Replica {
         out: &mut Outbox,
     ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
-        check_mergeable(&self.region, &into).map_err(refused)?;
-        self.check_local_target(&into, local_target)?;
-        // A leader that has just left hibernation does not know who is alive. `drive_merge` checks that later.
+        check_mergeable(&self.region, &into).map_err(admin_refusal_error)?;
+        self.check_local_merge_target(&into, local_target)?;
+        // A leader that has just left hibernation does not know who is alive. `advance_merge` checks that later.
         if !self.has_just_woken() {
             self.check_peers_caught_up(now)?;
         }
 
-        self.changes.set_pending_merge(ticket, into);
-        self.drive_merge(now, local_target, out);
+        self.admin_changes.set_pending_merge(ticket, into);
+        self.advance_merge(now, local_target, out);
         Ok(())
     }
 
     /// Checks that this store's replica of the merge target has the epoch and range that the request names in `into`.
-    fn check_local_target(&self, into: &Region, local_target: Option<&Region>) -> Result<(), AdminError> {
+    fn check_local_merge_target(&self, into: &Region, local_target: Option<&Region>) -> Result<(), AdminError> {
         match local_target {
             Some(local_target) if local_target.epoch == into.epoch && local_target.range == into.range => Ok(()),
-            Some(local_target) => Err(refused(format!(
+            Some(local_target) => Err(admin_refusal_error(format!(
                 "{} is of epoch {} here, not of {}",
                 local_target.id, local_target.epoch, into.epoch
             ))),
-            None => Err(refused(format!("{} has no replica on the store that leads {}", into.id, self.id()))),
+            None => {
+                Err(admin_refusal_error(format!("{} has no replica on the store that leads {}", into.id, self.id())))
+            }
         }
     }
 
     /// Checks that every peer responds and nearly has the whole log, because a merge cannot commit without all of them.
     fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
-        let last = self.node.raft.raft_log.last_index();
+        let last = self.raw_node.raft.raft_log.last_index();
         let is_caught_up =
             |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + MAX_MERGE_LAG_ENTRIES >= last;
-        match self.progress(now).iter().find(|p| !is_caught_up(p)) {
-            Some(laggard) => {
-                Err(refused(format!("{} of {} is away or lags: a merge needs all peers", laggard.peer, self.id())))
-            }
+        match self.peer_progress(now).iter().find(|p| !is_caught_up(p)) {
+            Some(laggard) => Err(admin_refusal_error(format!(
+                "{} of {} is away or lags: a merge needs all peers",
+                laggard.peer,
+                self.id()
+            ))),
             None => Ok(()),
         }
     }
@@ -301,30 +311,32 @@ impl Replica {
         if peers_check.is_err() && self.has_just_woken() {
             return;
         }
-        if let Err(error) = peers_check.and_then(|()| self.check_local_target(into, local_target)) {
-            return self.changes.finish_merge(Err(error), out);
+        if let Err(error) = peers_check.and_then(|()| self.check_local_merge_target(into, local_target)) {
+            return self.admin_changes.finish_merge(Err(error), out);
         }
 
         // Queued proposals were accepted in the old epoch, so propose them before PrepareMerge ends it.
-        self.propose_waiting(out);
+        self.propose_queued_proposals(out);
         let kind = wire::region_change::Kind::PrepareMerge(wire::PrepareMerge { into: Some(into.into()) });
-        // If Raft drops the PrepareMerge proposal, the next call of `drive_merge` proposes it again.
-        if let Ok(position) = self.propose_change(kind, Vec::new()) {
+        // If Raft drops the PrepareMerge proposal, the next call of `advance_merge` proposes it again.
+        if let Ok(position) = self.propose_region_change(kind, Vec::new()) {
             info!(region = self.region.id.0, into = into.id.0, index = position.index.0, "a merge is proposed");
-            self.changes.mark_merge_proposed(position);
+            self.admin_changes.mark_merge_proposed(position);
             // Broadcast commits at once during the merge, because every store must apply PrepareMerge before it can
             // finish.
-            self.node.skip_bcast_commit(false);
+            self.raw_node.skip_bcast_commit(false);
         }
     }
 
     /// Returns the target of this region's pending or prepared merge.
     pub(crate) fn merge_target(&self) -> Option<RegionId> {
-        self.prepared_merge().map(|p| p.into.id).or_else(|| self.changes.unproposed_merge_target().map(|into| into.id))
+        self.prepared_merge()
+            .map(|p| p.into.id)
+            .or_else(|| self.admin_changes.unproposed_merge_target().map(|into| into.id))
     }
 
     /// Proposes a split or merge entry for the current epoch and term, and returns its position in the log.
-    pub(super) fn propose_change(
+    pub(super) fn propose_region_change(
         &mut self,
         kind: wire::region_change::Kind,
         context: Vec<u8>,
@@ -332,21 +344,21 @@ impl Replica {
         let change =
             wire::RegionChange { epoch: Some(self.region.epoch.into()), term: self.term().0, kind: Some(kind) };
         let command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: Some(change) };
-        self.node.propose(context, command.encode_to_vec())?;
-        Ok(Position { index: LogIndex(self.node.raft.raft_log.last_index()), term: self.term() })
+        self.raw_node.propose(context, command.encode_to_vec())?;
+        Ok(Position { index: LogIndex(self.raw_node.raft.raft_log.last_index()), term: self.term() })
     }
 
     /// Advances the merge timers by one tick.
     pub(super) fn tick_merge(&mut self) {
-        let progress = &mut self.changes.merge_progress;
-        progress.ticks += 1;
-        progress.retry_ticks = progress.retry_ticks.saturating_sub(1);
+        let progress = &mut self.admin_changes.merge_progress;
+        progress.elapsed_ticks += 1;
+        progress.ticks_until_retry = progress.ticks_until_retry.saturating_sub(1);
     }
 
     /// Runs the next step of merging this region into a neighbour, on this region's leader. The step is to propose
     /// PrepareMerge, ask the neighbour to commit, or roll back. `target` is the neighbour's metadata on this store.
-    pub(crate) fn drive_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
-        if let Some(into) = self.changes.unproposed_merge_target().cloned() {
+    pub(crate) fn advance_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
+        if let Some(into) = self.admin_changes.unproposed_merge_target().cloned() {
             return self.propose_prepare_merge(now, &into, target, out);
         }
 
@@ -355,8 +367,8 @@ impl Replica {
         // Only a leader that has applied all earlier terms knows the merge's state. It proposes a rollback once per
         // term.
         if !self.is_leader()
-            || !self.node.raft.apply_to_current_term()
-            || self.changes.merge_progress.rollback == Some(term)
+            || !self.raw_node.raft.apply_to_current_term()
+            || self.admin_changes.merge_progress.rollback_proposed_term == Some(term)
         {
             return;
         }
@@ -364,22 +376,22 @@ impl Replica {
         // If the target's epoch has advanced while this source replica still exists, the merge was not committed.
         // CommitMerge would have destroyed this replica in the same write batch.
         let target_has_changed = target.is_some_and(|target| is_newer_epoch(target.epoch, prepared.into.epoch));
-        if target_has_changed || self.changes.merge_progress.rejected_by_target {
+        if target_has_changed || self.admin_changes.merge_progress.is_rejected_by_target {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
-            if self.propose_change(kind, Vec::new()).is_ok() {
+            if self.propose_region_change(kind, Vec::new()).is_ok() {
                 info!(region = self.region.id.0, into = prepared.into.id.0, "the merge can't happen any more");
-                self.changes.merge_progress.rollback = Some(term);
+                self.admin_changes.merge_progress.rollback_proposed_term = Some(term);
             }
             return;
         }
 
         // The target never fetches the source's log, so every peer must have PrepareMerge before the merge commits.
-        let is_replicated_to_all = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
-        let progress = &mut self.changes.merge_progress;
+        let is_replicated_to_all = self.raw_node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
+        let progress = &mut self.admin_changes.merge_progress;
         // After the timeout, ask the target to abandon the merge instead. Either request is repeated once per tick.
-        let abandon = progress.ticks >= MERGE_ELECTION_TIMEOUTS * self.config.election_ticks;
-        if (is_replicated_to_all || abandon) && progress.retry_ticks == 0 {
-            progress.retry_ticks = 1;
+        let abandon = progress.elapsed_ticks >= MAX_MERGE_ELECTION_TIMEOUTS * self.config.election_ticks;
+        if (is_replicated_to_all || abandon) && progress.ticks_until_retry == 0 {
+            progress.ticks_until_retry = 1;
             self.send_merge_request(&prepared, abandon, out);
         }
     }
@@ -426,13 +438,13 @@ impl Replica {
 
         // The context lets `defer_commit_merge` find the entry without decoding all others.
         let context = if request.abandon { Vec::new() } else { COMMIT_MERGE_ENTRY_CONTEXT.to_vec() };
-        if let Ok(position) = self.propose_change(kind, context) {
+        if let Ok(position) = self.propose_region_change(kind, context) {
             let region = self.region.id.0;
             let source = request.source_id;
             info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
-            self.changes.set_pending_merge_decision(position);
+            self.admin_changes.set_pending_commit_or_abandon(position);
             // Broadcast the commit at once, because the source's keys are not served until the merge ends.
-            self.node.skip_bcast_commit(false);
+            self.raw_node.skip_bcast_commit(false);
         }
     }
 
@@ -445,8 +457,8 @@ impl Replica {
             && (prepared.into.id, prepared.into.epoch) == (self.region.id, self.region.epoch)
             && check_mergeable(source, &self.region).is_ok();
 
-        let raft = &self.node.raft;
-        let truncatable = self.truncation.truncatable_index();
+        let raft = &self.raw_node.raft;
+        let truncatable = self.log_truncation.truncatable_index();
         let is_caught_up = |matched: u64| {
             matched + MAX_MERGE_LAG_ENTRIES >= raft.raft_log.last_index()
                 && matched >= truncatable.0
@@ -458,19 +470,19 @@ impl Replica {
     /// Records the target region's answer that the merge prepared in `source_epoch` will never commit.
     pub(crate) fn on_merge_rejected(&mut self, source_epoch: Epoch) {
         if self.has_prepared_merge() && self.region.epoch == source_epoch {
-            self.changes.merge_progress.rejected_by_target = true;
+            self.admin_changes.merge_progress.is_rejected_by_target = true;
         }
     }
 
     /// Records that the region was merged into `into`, whose local replica has not applied the merge yet.
     pub(crate) fn mark_merged_away(&mut self, into: RegionId, version: u64) {
-        self.changes.merge_progress.merged_away = Some((into, version));
+        self.admin_changes.merge_progress.merged_into = Some((into, version));
     }
 
     /// If this region is known to have been merged into a neighbour, returns that neighbour's id and its epoch version
     /// after the merge.
     pub(crate) fn merged_into(&self) -> Option<(RegionId, u64)> {
-        self.changes.merge_progress.merged_away
+        self.admin_changes.merge_progress.merged_into
     }
 
     /// Returns whether this region was merged into `target` at or before `target`'s epoch. A snapshot of `target` then
@@ -483,7 +495,7 @@ impl Replica {
     /// replica has caught up. Returns the entries to apply now.
     pub(super) fn defer_commit_merge(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
         // Entries are applied in order, so all new ones queue behind a CommitMerge that already waits.
-        if let Some(deferred) = &mut self.changes.merge_progress.deferred_entries {
+        if let Some(deferred) = &mut self.admin_changes.merge_progress.deferred_entries {
             deferred.entries.extend(committed);
             return Vec::new();
         }
@@ -492,39 +504,47 @@ impl Replica {
         let first_merge = committed.iter().enumerate().find_map(|(i, entry)| Some((i, decode_commit_merge(entry)?)));
         let Some((offset, (change, commit))) = first_merge else { return committed };
         let entries = committed.split_off(offset);
-        self.changes.merge_progress.deferred_entries = Some(DeferredEntries { entries, change, commit });
+        self.admin_changes.merge_progress.deferred_entries =
+            Some(DeferredEntries { entries, region_change: change, commit_merge: commit });
         out.deferred_merges.push(self.region.id);
         committed
     }
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
-    pub(crate) fn commit_merge_wait(&self) -> Option<CommitMergeWait> {
-        let deferred = self.changes.merge_progress.deferred_entries.as_ref()?;
+    pub(crate) fn commit_merge_wait(&self) -> Option<CommitMergePrecondition> {
+        let deferred = self.admin_changes.merge_progress.deferred_entries.as_ref()?;
         let first = &deferred.entries[0];
 
-        if self.applied.index.0 + 1 < first.index {
-            return Some(CommitMergeWait::EarlierEntries);
+        if self.applied_position.index.0 + 1 < first.index {
+            return Some(CommitMergePrecondition::EarlierEntries);
         }
 
         // These are the checks of apply. An entry that fails them is refused there, and needs no source.
-        let will_apply =
-            deferred.change.epoch.map(Epoch::from) == Some(self.region.epoch) && deferred.change.term == first.term;
-        let source = deferred.commit.source.clone().and_then(|source| Region::try_from(source).ok());
-        let prepare_position = Position { index: LogIndex(deferred.commit.index), term: Term(deferred.commit.term) };
+        let will_apply = deferred.region_change.epoch.map(Epoch::from) == Some(self.region.epoch)
+            && deferred.region_change.term == first.term;
+        let source = deferred.commit_merge.source.clone().and_then(|source| Region::try_from(source).ok());
+        let prepare_position =
+            Position { index: LogIndex(deferred.commit_merge.index), term: Term(deferred.commit_merge.term) };
         match source {
-            Some(source) if will_apply => Some(CommitMergeWait::Source(source.id, prepare_position, source.epoch)),
-            _ => Some(CommitMergeWait::Nothing),
+            Some(source) if will_apply => {
+                Some(CommitMergePrecondition::Source(source.id, prepare_position, source.epoch))
+            }
+            _ => Some(CommitMergePrecondition::Nothing),
         }
     }
 
     /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
     /// entries are released too, up to the next CommitMerge.
     pub(crate) fn release_deferred_entries(&mut self, out: &mut Outbox) {
-        let Some(DeferredEntries { mut entries, .. }) = self.changes.merge_progress.deferred_entries.take() else {
+        let Some(DeferredEntries { mut entries, .. }) = self.admin_changes.merge_progress.deferred_entries.take()
+        else {
             return;
         };
 
-        debug_assert!(self.applied.index.0 + 1 >= entries[0].index, "CommitMerge waits for all earlier entries");
+        debug_assert!(
+            self.applied_position.index.0 + 1 >= entries[0].index,
+            "CommitMerge waits for all earlier entries"
+        );
         let rest = entries.split_off(1);
         out.queue_apply(&self.region, entries);
 
@@ -536,13 +556,13 @@ impl Replica {
     /// PrepareMerge entry at `position`, have this `epoch`, and be quiescent: another thread could otherwise write its
     /// apply state after its tombstone.
     pub(crate) fn is_ready_merge_source(&self, position: Position, epoch: Epoch) -> bool {
-        self.applied.index >= position.index && self.region.epoch == epoch && self.is_quiescent()
+        self.applied_position.index >= position.index && self.region.epoch == epoch && self.is_apply_idle()
     }
 
     /// Marks the log as committed up to `position`, if the local log has that entry. The caller knows from a merge that
     /// the entry is committed. Returns whether the commit index changed.
-    pub(crate) fn commit_through(&mut self, position: Position) -> bool {
-        let log = &mut self.node.raft.raft_log;
+    pub(crate) fn advance_commit_index_to(&mut self, position: Position) -> bool {
+        let log = &mut self.raw_node.raft.raft_log;
         let advances = log.committed < position.index.0 && has_entry(log, position);
         if advances {
             debug!(region = self.region.id.0, index = position.index.0, "a merge says what is committed");
@@ -553,38 +573,40 @@ impl Replica {
 
     /// Returns the position of the region's last CommitMerge entry.
     pub(super) fn last_commit_merge_position(&self) -> Position {
-        self.changes.merge_progress.record.absorbed
+        self.admin_changes.merge_progress.applied_state.absorbed
     }
 
     /// Handles the leader's notice that the CommitMerge entry at `absorbed` is committed. If the local log has that
     /// entry, the commit index advances to it. The replica then applies the merge from its own log, and not through a
     /// snapshot.
     pub(super) fn on_merge_committed(&mut self, absorbed: Position) {
-        if absorbed.index > self.applied.index && self.is_initialised() {
-            self.commit_through(absorbed);
+        if absorbed.index > self.applied_position.index && self.is_initialised() {
+            self.advance_commit_index_to(absorbed);
         }
     }
 
     /// Returns whether this replica must apply the CommitMerge entry at `absorbed` from its own log before it accepts a
     /// snapshot. Applying that entry destroys the local replica of the merged region.
     pub(super) fn needs_merge_before_snapshot(&mut self, absorbed: Position) -> bool {
-        let is_unapplied = self.is_initialised() && absorbed.index > self.applied.index;
+        let is_unapplied = self.is_initialised() && absorbed.index > self.applied_position.index;
         self.on_merge_committed(absorbed);
-        is_unapplied && has_entry(&self.node.raft.raft_log, absorbed)
+        is_unapplied && has_entry(&self.raw_node.raft.raft_log, absorbed)
     }
 
     /// Returns whether a merge of this region may be in progress. If so, the log must keep every entry that some peer
     /// lacks.
     pub(super) fn keeps_log_for_merge(&self) -> bool {
-        self.has_prepared_merge() || self.changes.is_committing_merge() || !self.node.raft.apply_to_current_term()
+        self.has_prepared_merge()
+            || self.admin_changes.is_committing_merge()
+            || !self.raw_node.raft.apply_to_current_term()
     }
 
     /// Answers this region's pending requests after it has been merged into `target`.
     pub(crate) fn on_merged_into(&mut self, target: &Region, out: &mut Outbox) {
-        let error = self.epoch_mismatch();
+        let error = self.epoch_mismatch_error();
         // Any proposal that is still pending comes after PrepareMerge in the log, so it will never be applied.
         self.proposals.fail_all(&error, &mut out.replies);
-        self.changes.finish_merge(Ok(vec![target.clone()]), out);
+        self.admin_changes.finish_merge(Ok(vec![target.clone()]), out);
     }
 }
 

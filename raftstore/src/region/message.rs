@@ -16,11 +16,11 @@ use crate::{log::Position, snapshot::SnapshotMeta};
 const TERM_AND_INDEX_LIMIT: u64 = 1 << 62;
 
 /// The field number of `eraftpb.Message.entries`, the only repeated sub-message.
-const ENTRIES_FIELD: u64 = 7;
+const ENTRIES_FIELD_NUMBER: u64 = 7;
 /// The protobuf field number of `eraftpb.Message.snapshot`.
-const SNAPSHOT_FIELD: u64 = 9;
+const SNAPSHOT_FIELD_NUMBER: u64 = 9;
 /// The protobuf field number of `eraftpb.ConfChangeV2.changes`.
-const CHANGES_FIELD: u64 = 2;
+const CONF_CHANGES_FIELD_NUMBER: u64 = 2;
 /// The protobuf field numbers of `eraftpb.Snapshot.metadata` and, nested in it, `SnapshotMetadata.conf_state`.
 const SNAPSHOT_CONF_STATE_FIELD_PATH: [u64; 2] = [2, 1];
 
@@ -39,8 +39,8 @@ pub(crate) struct DropReason(pub(crate) &'static str);
 pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
     // The protobuf parser recurses into nested groups without a limit, so scan for them before parsing.
     reject_protobuf_groups(&envelope.message, &|field| match field {
-        ENTRIES_FIELD => Some(&[]),
-        SNAPSHOT_FIELD => Some(&SNAPSHOT_CONF_STATE_FIELD_PATH),
+        ENTRIES_FIELD_NUMBER => Some(&[]),
+        SNAPSHOT_FIELD_NUMBER => Some(&SNAPSHOT_CONF_STATE_FIELD_PATH),
         _ => None,
     })?;
 
@@ -64,7 +64,7 @@ pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
 
 /// Decodes the data of a membership change entry.
 pub(crate) fn decode_conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, DropReason> {
-    reject_protobuf_groups(bytes, &|field| (field == CHANGES_FIELD).then_some(&[] as &[u64]))?;
+    reject_protobuf_groups(bytes, &|field| (field == CONF_CHANGES_FIELD_NUMBER).then_some(&[] as &[u64]))?;
     let mut change = ConfChangeV2::default();
     let mut input = CodedInputStream::from_carllerche_bytes(bytes);
     change.merge_from(&mut input).map_err(|_| DropReason("it does not decode"))?;
@@ -93,16 +93,16 @@ pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, 
 /// `nested` tells which fields are sub-messages to scan too, and the field numbers to follow inside each.
 fn reject_protobuf_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DropReason> {
     while bytes.has_remaining() {
-        let tag = varint(&mut bytes)?;
+        let tag = read_varint(&mut bytes)?;
         let field_number = tag >> 3;
         let wire_type = tag & 7;
         let length = match wire_type {
             WIRE_VARINT => {
-                varint(&mut bytes)?;
+                read_varint(&mut bytes)?;
                 continue;
             }
             WIRE_FIXED_64 => 8,
-            WIRE_LENGTH_DELIMITED => varint(&mut bytes)?,
+            WIRE_LENGTH_DELIMITED => read_varint(&mut bytes)?,
             WIRE_FIXED_32 => 4,
             _ => return Err(DropReason("it holds a protobuf group")),
         };
@@ -122,7 +122,7 @@ fn reject_protobuf_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'sta
 }
 
 /// Reads one protobuf varint (7 bits per byte, lowest first), and advances `bytes` past it.
-fn varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
+fn read_varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         if !bytes.has_remaining() {
@@ -193,7 +193,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
 
 /// The reason to drop a heartbeat whose commit index is beyond the local log. A leader sends only a commit index that
 /// the receiver has acknowledged.
-pub(crate) const LOST_LOG_REASON: DropReason =
+pub(crate) const LOST_LOG_DROP_REASON: DropReason =
     DropReason("the leader says that more is committed than this replica ever acknowledged: its log was lost");
 
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
@@ -203,7 +203,7 @@ pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u6
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
             Err(DropReason("it continues a log that contradicts what is committed"))
         }
-        MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG_REASON),
+        MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG_DROP_REASON),
         MessageType::MsgAppendResponse if !message.reject && message.index > last => {
             Err(DropReason("it acknowledges entries that were never sent"))
         }
@@ -212,7 +212,7 @@ pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u6
 }
 
 /// Returns whether a message of this type requests a vote or a pre-vote.
-pub(crate) fn asks_for_vote(kind: MessageType) -> bool {
+pub(crate) fn is_vote_request(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
 }
 

@@ -55,20 +55,20 @@ use crate::{
     keys::INITIAL,
     log::Position,
     region::{
-        change::AdminChanges,
-        election::{Election, ElectionState},
+        change::PendingAdminChanges,
+        election::{Election, ElectionTimeoutInputs},
         hibernate::Hibernation,
         lease::Lease,
         log_storage::LogStorage,
         outbox::Outbox,
-        propose::Proposals,
+        propose::PendingProposals,
         read::ReadIndexQueue,
         snapshot::ReplicaSnapshots,
         stale_peer::UnknownPeers,
-        truncate::Truncation,
+        truncate::LogTruncation,
     },
 };
-pub(crate) use catch_up::check_newer as check_snapshot_is_newer;
+pub(crate) use catch_up::check_snapshot_is_newer;
 pub use view::{ReplicaView, Role};
 
 /// The maximum bytes of entries in one append message, which is also what a lost message costs to resend.
@@ -89,16 +89,16 @@ pub(crate) struct Replica {
     config: Arc<StoreConfig>,
     region: Arc<Region>,
     peer: Peer,
-    node: RawNode<LogStorage>,
+    raw_node: RawNode<LogStorage>,
     election: Election,
     lease: Lease,
-    proposals: Proposals,
-    reads: ReadIndexQueue,
-    changes: AdminChanges,
+    proposals: PendingProposals,
+    read_index_queue: ReadIndexQueue,
+    admin_changes: PendingAdminChanges,
     unknown_peers: UnknownPeers,
-    truncation: Truncation,
+    log_truncation: LogTruncation,
     snapshots: ReplicaSnapshots,
-    applied: Position,
+    applied_position: Position,
     hibernation: Hibernation,
     pending_writes: PendingWrites,
 }
@@ -143,8 +143,9 @@ impl Replica {
             ..Config::default()
         };
 
-        let truncation = Truncation::new(config.log, storage.truncated(), applied.index, storage.last().index);
-        let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
+        let truncation =
+            LogTruncation::new(config.log, storage.truncated_position(), applied.index, storage.last_position().index);
+        let node = RawNode::new(&raft_config, storage, &crate::raft_logger::replica_logger(region.id, peer))?;
 
         // The replica has never heard from a leader if it is still in a new region's initial term. A new uninitialised
         // replica, with term 0, counts too.
@@ -164,33 +165,33 @@ impl Replica {
         let mut replica = Replica {
             election,
             lease: Lease::new(config.lease()),
-            proposals: Proposals::default(),
-            reads: ReadIndexQueue::default(),
-            changes: AdminChanges::default(),
+            proposals: PendingProposals::default(),
+            read_index_queue: ReadIndexQueue::default(),
+            admin_changes: PendingAdminChanges::default(),
             unknown_peers: UnknownPeers::default(),
-            truncation,
+            log_truncation: truncation,
             snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_RETENTION_ELECTION_TIMEOUTS),
-            applied,
+            applied_position: applied,
             hibernation: Hibernation::default(),
             pending_writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
             config,
             region,
             peer,
-            node,
+            raw_node: node,
         };
 
         replica.set_election_timeout();
         if is_only_peer {
             // A region's only peer need not wait for an election timeout. Ignore the error: campaigning fails only
             // while a membership change is not yet applied.
-            let _ = replica.node.campaign();
+            let _ = replica.raw_node.campaign();
         }
         Ok(replica)
     }
 
     /// Creates an empty replica for a message of a leader or candidate. It learns its region from its first snapshot,
     /// and may vote before that.
-    pub(crate) fn uninitialised(
+    pub(crate) fn new_uninitialised(
         config: Arc<StoreConfig>,
         id: RegionId,
         peer: Peer,
@@ -224,32 +225,32 @@ impl Replica {
 
     /// Returns the current term, vote and commit index, whether or not they are on disk yet.
     pub(crate) fn hard_state(&self) -> raft::eraftpb::HardState {
-        self.node.raft.hard_state()
+        self.raw_node.raft.hard_state()
     }
 
     /// Takes over the term and vote of the uninitialised replica that this new one replaces. raft-rs sees them as a
     /// change, so no message leaves before they are synced.
     pub(crate) fn inherit_vote(&mut self, hard_state: &raft::eraftpb::HardState) {
-        self.node.raft.become_follower(hard_state.term, raft::INVALID_ID);
-        self.node.raft.vote = hard_state.vote;
-        self.election.withhold_votes();
+        self.raw_node.raft.become_follower(hard_state.term, raft::INVALID_ID);
+        self.raw_node.raft.vote = hard_state.vote;
+        self.election.restart_vote_delay();
     }
 
     fn term(&self) -> Term {
-        Term(self.node.raft.term)
+        Term(self.raw_node.raft.term)
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        self.node.raft.state == StateRole::Leader
+        self.raw_node.raft.state == StateRole::Leader
     }
 
     fn leader(&self) -> Option<Peer> {
-        self.region.peer(self.node.raft.leader_id.into())
+        self.region.peer(self.raw_node.raft.leader_id.into())
     }
 
     /// Returns a NotLeader error that points the client to the leader, or to the target of a running leader transfer.
-    fn not_leader(&self) -> RegionError {
-        let transferee = self.node.raft.lead_transferee.and_then(|id| self.region.peer(id.into()));
+    fn not_leader_error(&self) -> RegionError {
+        let transferee = self.raw_node.raft.lead_transferee.and_then(|id| self.region.peer(id.into()));
         let leader = transferee.or_else(|| self.leader()).filter(|leader| leader.id != self.peer.id);
         RegionError::not_leader(self.region.id, leader, self.term())
     }
@@ -258,9 +259,9 @@ impl Replica {
     /// whether the replica may now have messages or writes, so that the store must call `collect_output` on it.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
-        if self.snapshots.tick(&mut out.snapshots) {
+        if self.snapshots.tick(&mut out.snapshot_tasks) {
             // The outgoing snapshot was discarded, so raft-rs must not send it.
-            self.node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().offer_snapshot(None);
         }
 
         // Ticking raft-rs could start an election, so it is skipped while the replica must not campaign.
@@ -271,27 +272,27 @@ impl Replica {
             self.postpone_campaign();
         }
 
-        let has_work = self.node.tick()
+        let has_work = self.raw_node.tick()
             || self.is_sole_voter()
             || self.proposals.has_pending()
-            || self.reads.len() > 0
-            || self.changes.has_pending()
+            || self.read_index_queue.len() > 0
+            || self.admin_changes.has_pending_change_or_transfer()
             || membership::is_joint(&self.region);
         self.tick_merge();
 
         // In a new cluster, each region's first peer campaigns without waiting for an election timeout.
-        let role = self.node.raft.state;
+        let role = self.raw_node.raft.state;
         let leader_known = self.leader().is_some();
         if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
-            let _ = self.node.campaign();
+            let _ = self.raw_node.campaign();
         }
         self.handle_role_change(now, out);
 
         // Fail the proposals and reads that have waited too long.
         self.proposals.tick(&mut out.replies);
         let timeout_error = RegionError::not_leader(self.region.id, None, self.term());
-        self.reads.tick(&timeout_error, &mut out.replies);
+        self.read_index_queue.tick(&timeout_error, &mut out.replies);
 
         // Time out a leader transfer, hand over if this leader was demoted, ask whether a long leaderless replica is
         // still a member, and count towards hibernation.
@@ -300,7 +301,7 @@ impl Replica {
         self.ask_peers_if_still_member(out);
         self.tick_idle();
 
-        has_work || self.is_hibernating() || self.node.has_ready()
+        has_work || self.is_hibernating() || self.raw_node.has_ready()
     }
 
     /// Returns whether this replica is the region's only voter.
@@ -309,10 +310,10 @@ impl Replica {
     }
 
     /// Handles an incoming Raft message, dropping it if it is invalid.
-    pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
-        if let Err(reason) = self.try_receive(now, envelope, out) {
-            if reason == message::LOST_LOG_REASON {
-                out.lost_log = Some(self.region.id);
+    pub(crate) fn receive_raft_message(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
+        if let Err(reason) = self.try_step_message(now, envelope, out) {
+            if reason == message::LOST_LOG_DROP_REASON {
+                out.region_with_lost_log = Some(self.region.id);
             }
             info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,
@@ -325,7 +326,7 @@ impl Replica {
 
     /// Validates a Raft message, updates the hibernation state, and passes it on to raft-rs. Fails with the reason
     /// if the message is dropped as invalid.
-    fn try_receive(
+    fn try_step_message(
         &mut self,
         now: Instant,
         envelope: &wire::RaftMessage,
@@ -336,18 +337,22 @@ impl Replica {
             return Err(message::DropReason("it is for another peer"));
         }
 
-        let from = self.sender(&message, envelope)?;
-        message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
+        let from = self.validated_sender(&message, envelope)?;
+        message::check_against_log(
+            &message,
+            self.raw_node.store().truncated_position(),
+            self.raw_node.raft.raft_log.last_index(),
+        )?;
         let kind = message.get_msg_type();
-        self.reject_inline_snapshot(&message)?;
+        self.reject_snapshot_without_files(&message)?;
 
         // A just-restarted replica may still back a leader's lease.
-        if message::asks_for_vote(kind) && self.election.is_in_restart_vote_delay() {
+        if message::is_vote_request(kind) && self.election.is_in_restart_vote_delay() {
             debug!(region = self.region.id.0, from = from.id.0, "this replica may not vote yet");
             return Ok(());
         }
 
-        let is_current_term = message.term == self.node.raft.term;
+        let is_current_term = message.term == self.raw_node.raft.term;
         if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot) {
             self.hibernation.on_leader_message();
         }
@@ -360,7 +365,7 @@ impl Replica {
         self.intercept_message(now, envelope, from, &mut message, out)?;
         let commit = message.commit;
         // Ignore the error: raft-rs refuses only messages from non-members here.
-        self.node.step(message).unwrap_or_default();
+        self.raw_node.step(message).unwrap_or_default();
 
         // `sleeps` on a heartbeat is the leader's request to hibernate.
         if kind == MessageType::MsgHeartbeat && is_current_term && envelope.sleeps {
@@ -379,17 +384,17 @@ impl Replica {
         message: &mut raft::eraftpb::Message,
         out: &mut Outbox,
     ) -> Result<(), message::DropReason> {
-        let is_current_term = message.term == self.node.raft.term;
-        let role = self.node.raft.state;
+        let is_current_term = message.term == self.raw_node.raft.term;
+        let role = self.raw_node.raft.state;
         match message.get_msg_type() {
-            MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
+            MessageType::MsgHeartbeat if message.term >= self.raw_node.raft.term => {
                 // A heartbeat also tells how far the log may be truncated, and where the last committed merge entry is.
-                self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
+                self.log_truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let index = LogIndex(envelope.absorbed_index);
                 let term = Term(envelope.absorbed_term);
                 self.on_merge_committed(Position { index, term });
             }
-            MessageType::MsgTimeoutNow if !is_current_term || message.from != self.node.raft.leader_id => {
+            MessageType::MsgTimeoutNow if !is_current_term || message.from != self.raw_node.raft.leader_id => {
                 // Accept TimeoutNow only from the current leader. The election that it starts bypasses the leader's
                 // lease, which is safe only if that leader has given the lease up.
                 return Err(message::DropReason("only the leader hands over"));
@@ -401,10 +406,11 @@ impl Replica {
                 if let Some((send_time, context)) = lease::split_send_time(message.take_context()) {
                     // Do not renew the lease while a split or merge is committed but not applied here. Another store
                     // may soon lead some of the region's keys.
-                    let committed = LogIndex(self.node.raft.raft_log.committed);
-                    let is_range_changing = self.changes.has_unapplied_range_change(self.applied.index, committed);
+                    let committed = LogIndex(self.raw_node.raft.raft_log.committed);
+                    let is_range_changing =
+                        self.admin_changes.has_unapplied_range_change(self.applied_position.index, committed);
                     if is_current_term && self.is_leader() && !is_range_changing {
-                        self.lease.acknowledge(from.id, send_time, now);
+                        self.lease.record_heartbeat_ack(from.id, send_time, now);
                     }
 
                     // raft-rs matches ReadIndex requests by the context, so it must see it without the send time.
@@ -415,14 +421,14 @@ impl Replica {
                 if is_current_term && !message.reject && self.is_ack_needed_for_quorum(from, message.index) =>
             {
                 // This follower helped to complete a quorum, so appends to its store must not be delayed for batching.
-                out.quorum_stores.push(from.store);
+                out.quorum_completing_stores.push(from.store);
             }
             MessageType::MsgRequestVoteResponse
                 if is_current_term && message.reject && role == StateRole::Candidate =>
             {
                 // The voter has chosen another candidate, so this may be a split vote. Treat the election timeout as
                 // elapsed, so that this replica retries after only its short per-voter delay.
-                let raft = &mut self.node.raft;
+                let raft = &mut self.raw_node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
             _ => {}
@@ -434,7 +440,7 @@ impl Replica {
     pub(crate) fn propose(&mut self, request: ProposeRequest, out: &mut Outbox) {
         self.wake();
         if let Err(refusal) = self.check_proposal(&request) {
-            propose::answer(&mut out.replies, request.ticket, Err(refusal.into()));
+            propose::reply_to_proposal(&mut out.replies, request.ticket, Err(refusal.into()));
             return;
         }
 
@@ -446,9 +452,9 @@ impl Replica {
     /// Checks that this replica can accept a write: it leads the target, no leader transfer or merge is running, the
     /// keys are in its range, and the size and queue limits hold.
     fn check_proposal(&self, request: &ProposeRequest) -> Result<(), RegionError> {
-        self.check_target(&request.target)?;
-        if self.node.raft.lead_transferee.is_some() {
-            return Err(self.not_leader());
+        self.check_leader_and_epoch(&request.target)?;
+        if self.raw_node.raft.lead_transferee.is_some() {
+            return Err(self.not_leader_error());
         }
         if self.has_prepared_merge() {
             return Err(RegionError::merging(self.region.id));
@@ -461,7 +467,7 @@ impl Replica {
         }
 
         if !self.config.has_planted_bug(Planted::StaleEpoch) {
-            crate::apply::check_keys(&self.region, &request.ops)?;
+            crate::apply::check_keys_in_region(&self.region, &request.ops)?;
         }
 
         if !self.proposals.has_room(request.bytes, &self.config.limits) {
@@ -472,14 +478,14 @@ impl Replica {
     }
 
     /// Checks that this replica leads the region in the expected term and epoch, and is not being merged.
-    fn check_target(&self, target: &Target) -> Result<(), RegionError> {
+    fn check_leader_and_epoch(&self, target: &Target) -> Result<(), RegionError> {
         if !self.is_leader() || target.term.is_some_and(|term| term != self.term()) {
-            return Err(self.not_leader());
+            return Err(self.not_leader_error());
         }
         if target.epoch != self.region.epoch && !self.config.has_planted_bug(Planted::StaleEpoch) {
-            return Err(self.epoch_mismatch());
+            return Err(self.epoch_mismatch_error());
         }
-        if self.refuses_reads() {
+        if self.merge_blocks_reads() {
             return Err(RegionError::merging(self.region.id));
         }
         Ok(())
@@ -489,14 +495,14 @@ impl Replica {
     pub(crate) fn request_read_index(&mut self, now: Instant, ticket: RequestId, target: &Target, out: &mut Outbox) {
         self.wake_for_read(now);
         match self.check_read(target) {
-            Ok(()) => self.reads.push(ticket, self.config.election_ticks),
+            Ok(()) => self.read_index_queue.push(ticket, self.config.election_ticks),
             Err(refusal) => out.replies.push((ticket, RequestOutcome::Readable(Err(refusal)))),
         }
     }
 
     fn check_read(&self, target: &Target) -> Result<(), RegionError> {
-        self.check_target(target)?;
-        if self.reads.len() >= self.config.limits.inbox_requests {
+        self.check_leader_and_epoch(target)?;
+        if self.read_index_queue.len() >= self.config.limits.inbox_requests {
             return Err(RegionError::server_busy("the region's queue of reads", BUSY_BACKOFF_MS));
         }
         Ok(())
@@ -507,7 +513,7 @@ impl Replica {
         self.wake();
         if !self.election.is_in_restart_vote_delay() && self.can_campaign() {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
-            let _ = self.node.campaign();
+            let _ = self.raw_node.campaign();
             self.handle_role_change(now, out);
         }
     }
@@ -519,7 +525,7 @@ impl Replica {
         let mut message = raft::eraftpb::Message { to: own_id, from: own_id, ..Default::default() };
         message.set_msg_type(MessageType::MsgTimeoutNow);
         // Ignore the error: campaigning fails only while a membership change is not yet applied.
-        let _ = self.node.step(message);
+        let _ = self.raw_node.step(message);
         self.handle_role_change(now, out);
     }
 
@@ -528,7 +534,7 @@ impl Replica {
     pub(crate) fn report_unreachable(&mut self, store: StoreId) -> bool {
         match self.region.peer_on(store) {
             Some(peer) if self.is_leader() => {
-                self.node.report_unreachable(peer.id.0);
+                self.raw_node.report_unreachable(peer.id.0);
                 true
             }
             _ => false,
@@ -538,24 +544,24 @@ impl Replica {
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
         self.pending_writes.persisted_ready_number = self.pending_writes.persisted_ready_number.max(number);
-        self.node.on_persist_ready(number);
+        self.raw_node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
 
     /// Records that the entries up to `position` were applied, and answers their proposals and reads.
     pub(crate) fn on_applied(&mut self, position: Position, outcomes: Vec<EntryOutcome>, out: &mut Outbox) {
         assert!(
-            self.applied.index < position.index,
+            self.applied_position.index < position.index,
             "region {}: applied goes from {:?} to {position:?}",
             self.region.id.0,
-            self.applied,
+            self.applied_position,
         );
 
         debug_assert!(
             position.index <= self.pending_writes.applying_index,
             "only entries handed to the applier are applied"
         );
-        self.applied = position;
+        self.applied_position = position;
 
         for mut outcome in outcomes {
             if let Some(change) = outcome.change.take() {
@@ -565,16 +571,16 @@ impl Replica {
                 if matches!(refusal.kind, Some(wire::region_error::Kind::EpochMismatch(_))) {
                     // Replace the applier's EpochMismatch error by one that also lists the regions split off this one,
                     // so that the caller can find its keys.
-                    *refusal = self.epoch_mismatch();
+                    *refusal = self.epoch_mismatch_error();
                 }
             }
             self.proposals.on_applied(outcome, &mut out.replies);
         }
 
         // Tell raft-rs, release the reads that waited for this index, and evict applied entries from a full cache.
-        self.node.advance_apply_to(position.index.0);
-        self.reads.on_applied(self.applied.index, &mut out.replies);
-        self.node.mut_store().shrink_cache(position.index);
+        self.raw_node.advance_apply_to(position.index.0);
+        self.read_index_queue.on_applied(self.applied_position.index, &mut out.replies);
+        self.raw_node.mut_store().shrink_cache(position.index);
     }
 
     /// Fails all pending requests, because the replica is being removed or replaced by a newer peer.
@@ -582,23 +588,23 @@ impl Replica {
         let error = RegionError::region_not_found(self.region.id);
         let unknown_reason = "the replica was removed from its store on the way";
         self.proposals.fail_on_removal(&error, unknown_reason, &mut out.replies);
-        self.reads.fail_all(&error, &mut out.replies);
-        self.changes.fail_all(&error, unknown_reason, &mut out.replies);
-        self.snapshots.close(&mut out.snapshots);
+        self.read_index_queue.fail_all(&error, &mut out.replies);
+        self.admin_changes.fail_all(&error, unknown_reason, &mut out.replies);
+        self.snapshots.discard_all(&mut out.snapshot_tasks);
     }
 
     /// Records that the state engine is durable up to this applied index.
     pub(crate) fn on_engine_synced(&mut self, applied: LogIndex) {
-        self.truncation.on_engine_synced(applied);
+        self.log_truncation.on_engine_synced(applied);
     }
 
     /// Returns whether the replica has applied entries that the state engine has not synced.
     pub(crate) fn wants_engine_sync(&self) -> bool {
-        self.truncation.needs_engine_sync(self.applied.index)
+        self.log_truncation.needs_engine_sync(self.applied_position.index)
     }
 
     pub(crate) fn applied_index(&self) -> LogIndex {
-        self.applied.index
+        self.applied_position.index
     }
 
     /// Reacts to a change of role or term. Call it after anything that may cause one.
@@ -610,7 +616,7 @@ impl Replica {
         let (was_leader, last_term) = self.election.last_leadership;
         // A leader that steps down without seeing a higher term has lost its quorum.
         let stepped_down = was_leader && !is_leader && term == last_term;
-        self.election.lost_quorum = (self.election.lost_quorum || stepped_down) && self.leader().is_none();
+        self.election.has_lost_quorum = (self.election.has_lost_quorum || stepped_down) && self.leader().is_none();
         if is_leader == was_leader && term == last_term {
             return;
         }
@@ -626,29 +632,32 @@ impl Replica {
                 leader = self.leader().map(|leader| leader.id.0),
                 "leadership lost: a higher term was seen or no quorum answers"
             );
-            let error = self.not_leader();
+            let error = self.not_leader_error();
             self.proposals.on_leadership_lost(&error, self.config.election_ticks, &mut out.replies);
-            self.reads.fail_all(&error, &mut out.replies);
-            self.changes.on_leadership_lost(self.config.election_ticks, &mut out.replies);
+            self.read_index_queue.fail_all(&error, &mut out.replies);
+            self.admin_changes.on_leadership_lost(self.config.election_ticks, &mut out.replies);
             // A split or merge that was in progress may have turned the broadcast of commits on.
-            self.node.skip_bcast_commit(true);
+            self.raw_node.skip_bcast_commit(true);
         }
 
         if is_leader {
             info!(region = self.region.id.0, peer = self.peer.id.0, term = term.0, "elected leader");
-            self.lease.start(term, now);
+            self.lease.reset_for_term(term, now);
         }
 
         self.election.last_leadership = (is_leader, term);
-        self.changes.merge_progress.on_leader_change();
+        self.admin_changes.merge_progress.on_leader_change();
     }
 
     fn set_election_timeout(&mut self) {
-        let role = self.node.raft.state;
+        let role = self.raw_node.raft.state;
         let leader = self.leader().map(|leader| leader.id);
-        let timeout =
-            self.election.timeout(&self.region, self.peer.id, ElectionState { term: self.term(), role, leader });
-        self.node.raft.set_randomized_election_timeout(timeout);
+        let timeout = self.election.staggered_timeout_ticks(
+            &self.region,
+            self.peer.id,
+            ElectionTimeoutInputs { term: self.term(), role, leader },
+        );
+        self.raw_node.raft.set_randomized_election_timeout(timeout);
     }
 
     /// Turns the queued requests and raft-rs's `Ready`s into messages, log writes and apply tasks. Call it once after
@@ -656,42 +665,42 @@ impl Replica {
     pub(crate) fn collect_output(&mut self, now: Instant, out: &mut Outbox) {
         self.handle_role_change(now, out);
 
-        self.propose_waiting(out);
-        self.drive_membership(now, out);
-        self.drive_leader_transfer(now, out);
+        self.propose_queued_proposals(out);
+        self.advance_membership_change(now, out);
+        self.advance_leader_transfer(now, out);
 
         // raft-rs drops a ReadIndex request until the leader has committed an entry of its own term.
-        if self.reads.has_waiting() && self.is_leader() && self.node.raft.commit_to_current_term() {
-            let context = self.reads.start_round(self.config.election_ticks);
-            self.node.read_index(context);
+        if self.read_index_queue.has_queued_reads() && self.is_leader() && self.raw_node.raft.commit_to_current_term() {
+            let context = self.read_index_queue.start_read_index_request(self.config.election_ticks);
+            self.raw_node.read_index(context);
         }
 
         // Nothing may be sent, written or applied while a received snapshot is being installed.
-        if self.waits_for_snapshot(out) {
+        if self.ready_awaits_snapshot_install(out) {
             return;
         }
 
-        while self.node.has_ready() {
+        while self.raw_node.has_ready() {
             self.handle_ready(now, out);
         }
 
-        self.reads.on_applied(self.applied.index, &mut out.replies);
+        self.read_index_queue.on_applied(self.applied_position.index, &mut out.replies);
         self.truncate_log(out);
         self.request_snapshot_build(out);
     }
 
     /// Passes all queued proposals to raft-rs, batched into log entries. Those it refuses fail with NotLeader.
-    fn propose_waiting(&mut self, out: &mut Outbox) {
-        while self.proposals.has_waiting() {
+    fn propose_queued_proposals(&mut self, out: &mut Outbox) {
+        while self.proposals.has_queued() {
             let Some(mut batch) = self.proposals.take_batch(self.term()) else { return };
-            match self.node.propose(Vec::new(), std::mem::take(&mut batch.data)) {
+            match self.raw_node.propose(Vec::new(), std::mem::take(&mut batch.entry_data)) {
                 Ok(()) => {
-                    let index = LogIndex(self.node.raft.raft_log.last_index());
+                    let index = LogIndex(self.raw_node.raft.raft_log.last_index());
                     self.proposals.on_proposed(batch, Position { index, term: self.term() });
                 }
                 Err(e) => {
                     debug!(region = self.region.id.0, term = self.term().0, error = %e, "Raft dropped a proposal");
-                    self.proposals.on_dropped(batch, &self.not_leader(), &mut out.replies);
+                    self.proposals.on_proposal_dropped(batch, &self.not_leader_error(), &mut out.replies);
                 }
             }
         }
@@ -703,10 +712,10 @@ impl Replica {
             !self.snapshots.is_install_running(),
             "nothing is sent or written during a snapshot installation"
         );
-        let mut ready = self.node.ready();
+        let mut ready = self.raw_node.ready();
         let number = ready.number();
         for state in ready.take_read_states() {
-            self.reads.on_confirmed(&state.request_ctx, LogIndex(state.index));
+            self.read_index_queue.on_read_index_confirmed(&state.request_ctx, LogIndex(state.index));
         }
         self.queue_log_write(&mut ready, out);
 
@@ -738,8 +747,8 @@ impl Replica {
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
             debug_assert!(last.index > self.pending_writes.applying_index.0, "entries go to the applier in order");
-            debug_assert!(last.index <= self.node.raft.raft_log.committed, "only committed entries are applied");
-            debug_assert!(last.index <= self.node.raft.raft_log.persisted, "only entries on disk are applied");
+            debug_assert!(last.index <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
+            debug_assert!(last.index <= self.raw_node.raft.raft_log.persisted, "only entries on disk are applied");
             self.pending_writes.applying_index = LogIndex(last.index);
         }
         // A CommitMerge entry, and all after it, must wait until the merge's source has caught up on this store.
@@ -750,7 +759,7 @@ impl Replica {
         // entries of that write.
         let waits_for_log = ready.must_sync()
             || self.pending_writes.last_ready_awaiting_log_write > self.pending_writes.persisted_ready_number;
-        self.node.advance_append_async(ready);
+        self.raw_node.advance_append_async(ready);
         if waits_for_log {
             self.pending_writes.last_ready_awaiting_log_write = number;
             out.hold_until_persisted(self.region.id, number, promises);
@@ -772,13 +781,13 @@ impl Replica {
     fn queue_log_write(&mut self, ready: &mut raft::Ready, out: &mut Outbox) {
         // The entries follow the snapshot, so the log must restart first.
         if !ready.snapshot().is_empty() {
-            self.restart_log(ready.number());
+            self.reset_log_after_snapshot(ready.number());
         }
 
         let entries = ready.take_entries();
         debug_assert!(entries.is_empty() || ready.must_sync(), "new entries are synced");
-        self.truncation.on_appended(&entries);
-        let storage = self.node.mut_store();
+        self.log_truncation.on_appended(&entries);
+        let storage = self.raw_node.mut_store();
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
         storage.append(&entries);
 
@@ -816,7 +825,7 @@ impl Replica {
         mut message: raft::eraftpb::Message,
         now: Instant,
     ) -> Option<(StoreId, wire::RaftMessage)> {
-        let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.peer(message.to.into()))?;
+        let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.find_peer(message.to.into()))?;
 
         let kind = message.get_msg_type();
         let mut truncatable_index = 0;
@@ -831,15 +840,15 @@ impl Replica {
             }
             // The lease must end before TimeoutNow leaves, because its receiver may be elected at once.
             MessageType::MsgTimeoutNow if !self.config.has_planted_bug(Planted::TransferKeepsLease) => {
-                self.lease.end_for_this_term();
+                self.lease.revoke_for_term();
             }
             _ => {}
         }
 
         // A store that has no replica of the region yet needs its range to decide whether to create one.
         let is_first_contact =
-            self.is_leader() && self.node.raft.prs().get(message.to).is_some_and(|progress| progress.matched == 0);
-        let needs_range = is_first_contact || message::asks_for_vote(kind);
+            self.is_leader() && self.raw_node.raft.prs().get(message.to).is_some_and(|progress| progress.matched == 0);
+        let needs_range = is_first_contact || message::is_vote_request(kind);
 
         let bytes = protobuf::Message::write_to_bytes(&message).expect("raft-rs's messages are complete");
         let envelope = wire::RaftMessage {
@@ -862,20 +871,20 @@ impl Replica {
     fn truncate_log(&mut self, out: &mut Outbox) {
         // The leader decides how far the log may be truncated. Followers learn that from its heartbeats.
         if self.is_leader() {
-            self.truncation.set_truncatable_index(self.truncatable_index());
+            self.log_truncation.set_truncatable_index(self.truncatable_index());
         }
 
         // `planted_end` is `None`, unless a test injects the bug of truncating entries that are not durably applied.
-        let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
-        let last = self.node.store().last().index;
-        let Some(index) = self.truncation.due_index(last, planted_end) else { return };
-        debug_assert!(index <= self.applied.index, "only applied entries are truncated");
+        let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied_position.index);
+        let last = self.raw_node.store().last_position().index;
+        let Some(index) = self.log_truncation.index_to_truncate_now(last, planted_end) else { return };
+        debug_assert!(index <= self.applied_position.index, "only applied entries are truncated");
         debug_assert!(
-            planted_end.is_some() || !self.truncation.needs_engine_sync(index),
+            planted_end.is_some() || !self.log_truncation.needs_engine_sync(index),
             "the state engine holds the truncated entries durably"
         );
 
-        let position = match raft::Storage::term(self.node.store(), index.0) {
+        let position = match raft::Storage::term(self.raw_node.store(), index.0) {
             Ok(term) => Position { index, term: Term(term) },
             Err(e) => {
                 warn!(region = self.region.id.0, index = index.0, error = %e, "the log is not cut: no term");
@@ -884,51 +893,56 @@ impl Replica {
         };
 
         debug!(region = self.region.id.0, peer = self.peer.id.0, index = position.index.0, "the log is cut");
-        self.node.mut_store().truncate(position);
-        self.truncation.on_truncated(position.index);
-        out.truncate(self.region.id, position);
+        self.raw_node.mut_store().truncate(position);
+        self.log_truncation.on_truncated(position.index);
+        out.truncate_log(self.region.id, position);
     }
 
     /// Returns the applied index to announce with a resolved timestamp, for follower reads. Returns `None` unless this
     /// replica leads the region in `epoch` under a valid lease.
     pub(crate) fn resolved_ts_index(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
-        let merging = self.refuses_reads() && !self.config.has_planted_bug(Planted::ResolveMerging);
+        let merging = self.merge_blocks_reads() && !self.config.has_planted_bug(Planted::ResolveMerging);
         let lease_end = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
         let is_sole_server = self.has_applied_current_term() && !merging && lease_end.is_some_and(|end| now < end);
-        (is_sole_server && self.region.epoch == epoch).then_some(self.applied.index)
+        (is_sole_server && self.region.epoch == epoch).then_some(self.applied_position.index)
     }
 
     /// Returns whether this replica leads and has applied an entry of its own term. It has then also applied everything
     /// that earlier leaders committed.
     fn has_applied_current_term(&self) -> bool {
-        self.is_leader() && self.node.raft.apply_to_current_term()
+        self.is_leader() && self.raw_node.raft.apply_to_current_term()
     }
 
     /// Returns the replica's state for publishing to readers and PD.
-    pub(crate) fn observation(&self, now: Instant) -> ReplicaObservation {
-        let raft = &self.node.raft;
+    pub(crate) fn state_to_publish(&self, now: Instant) -> ReplicaObservation {
+        let raft = &self.raw_node.raft;
         // Readers may use the lease only once the leader has applied all earlier terms, and not during a merge.
-        let serves = self.has_applied_current_term() && !self.refuses_reads();
+        let serves = self.has_applied_current_term() && !self.merge_blocks_reads();
         let lease_until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
 
         let view = ReplicaView {
             region: self.region.clone(),
-            split_off: self.changes.split_off().clone(),
+            split_off: self.admin_changes.split_off_regions().clone(),
             peer: self.peer,
             role: Role::from(raft.state),
             term: self.term(),
             leader: self.leader(),
             serves,
-            merging: self.refuses_reads(),
+            merging: self.merge_blocks_reads(),
             merged_away: self.merged_into().is_some(),
             lease_until,
             asleep: self.is_hibernating(),
-            restorations: self.snapshots.install_sequence(),
-            lost_quorum: self.election.lost_quorum,
+            restorations: self.snapshots.install_seqlock_counter(),
+            lost_quorum: self.election.has_lost_quorum,
         };
 
-        let progress = if self.is_leader() { self.progress(now) } else { Vec::new() };
-        ReplicaObservation { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }
+        let progress = if self.is_leader() { self.peer_progress(now) } else { Vec::new() };
+        ReplicaObservation {
+            view,
+            applied: self.applied_position.index,
+            committed: LogIndex(raft.raft_log.committed),
+            progress,
+        }
     }
 }
 

@@ -26,37 +26,37 @@ pub(crate) struct MessagesAfterPersist {
 /// The combined output of all replicas for one batch of events (one `StoreCore::turn`).
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) observations: Vec<ReplicaObservation>,
+    pub(crate) states_to_publish: Vec<ReplicaObservation>,
     pub(crate) replies: Replies,
     /// New resolved timestamps of local replicas, for follower reads.
-    pub(crate) resolved: Vec<(RegionId, ResolvedTsMark)>,
+    pub(crate) resolved_ts_updates: Vec<(RegionId, ResolvedTsMark)>,
     /// The messages that may be sent immediately.
     pub(crate) messages: Vec<AddressedMessage>,
-    pub(crate) held_messages: Vec<MessagesAfterPersist>,
+    pub(crate) messages_after_persist: Vec<MessagesAfterPersist>,
     /// The stores whose append response was needed to complete a quorum. Appends to them will not be delayed.
-    pub(crate) quorum_stores: Vec<StoreId>,
-    batch: LogBatch,
+    pub(crate) quorum_completing_stores: Vec<StoreId>,
+    log_batch: LogBatch,
     /// Whether the batch must be synced.
-    pub(crate) sync: bool,
+    pub(crate) needs_log_sync: bool,
     pub(crate) apply_tasks: Vec<ApplyTask>,
     /// The pending creations and deletions of regions' Raft logs. They are kept apart, because they must be written
     /// before any other log change of the same region.
     log_resets: BTreeMap<RegionId, RegionLog>,
-    pub(crate) snapshots: SnapshotTaskBatch,
+    pub(crate) snapshot_tasks: SnapshotTaskBatch,
     /// The regions whose replica was removed while this batch of events was processed, each with the neighbour into
     /// which it was merged, if any.
     pub(crate) removed_regions: Vec<(RegionId, Option<RegionId>)>,
     /// The replicas that must be removed.
-    pub(crate) pending_removals: Vec<Removal>,
+    pub(crate) pending_removals: Vec<ReplicaRemoval>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
     pub(crate) deferred_merges: Vec<RegionId>,
     /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
-    pub(crate) lost_log: Option<RegionId>,
+    pub(crate) region_with_lost_log: Option<RegionId>,
 }
 
 /// An order to stop a local replica and destroy its state.
 #[derive(Debug)]
-pub(crate) struct Removal {
+pub(crate) struct ReplicaRemoval {
     pub(crate) region: RegionId,
     /// The epoch in which the replica is no longer a member.
     pub(crate) epoch: Epoch,
@@ -69,22 +69,22 @@ pub(crate) struct Removal {
 impl Outbox {
     /// Creates an empty outbox. `snapshots` tells how many more outgoing Raft snapshots the store may start.
     pub(crate) fn new(snapshots: SnapshotTaskBatch) -> Self {
-        Outbox { snapshots, ..Outbox::default() }
+        Outbox { snapshot_tasks: snapshots, ..Outbox::default() }
     }
 
     /// Returns the region's entry in the pending log batch, adding one if needed. Replicas add their output one after
     /// another, so an existing entry can only be the last one.
     fn region_log_mut(&mut self, region: RegionId) -> &mut RegionLog {
-        if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
+        if self.log_batch.regions.last().is_none_or(|(last, _)| *last != region) {
             let reset = self.log_resets.remove(&region).unwrap_or_default();
-            self.batch.regions.push((region, reset));
+            self.log_batch.regions.push((region, reset));
         }
-        &mut self.batch.regions.last_mut().expect("one was pushed").1
+        &mut self.log_batch.regions.last_mut().expect("one was pushed").1
     }
 
     /// Adds entries and a hard state to the pending log batch, and marks that batch as needing a sync.
     pub(crate) fn append_log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
-        self.sync = true;
+        self.needs_log_sync = true;
 
         let change = self.region_log_mut(region);
         // A new leader's entries replace the pending ones from the same index on.
@@ -102,20 +102,20 @@ impl Outbox {
     }
 
     /// Takes the complete log batch of all replicas.
-    pub(crate) fn take_batch(&mut self) -> LogBatch {
-        self.batch.regions.extend(std::mem::take(&mut self.log_resets));
-        std::mem::take(&mut self.batch)
+    pub(crate) fn take_log_batch(&mut self) -> LogBatch {
+        self.log_batch.regions.extend(std::mem::take(&mut self.log_resets));
+        std::mem::take(&mut self.log_batch)
     }
 
     /// Adds a log truncation, which needs no sync.
-    pub(crate) fn truncate(&mut self, region: RegionId, position: Position) {
+    pub(crate) fn truncate_log(&mut self, region: RegionId, position: Position) {
         self.region_log_mut(region).truncated = Some(position);
     }
 
     /// Holds back the messages of raft-rs's `Ready` with this `number`, until the log writes issued so far have
     /// completed.
     pub(crate) fn hold_until_persisted(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
-        self.held_messages.push(MessagesAfterPersist { region, ready_number: number, messages });
+        self.messages_after_persist.push(MessagesAfterPersist { region, ready_number: number, messages });
     }
 
     /// Queues committed entries for apply. Consecutive calls for one region form one task.

@@ -28,7 +28,7 @@ use crate::{
 
 /// A proposal that is accepted but not yet passed to Raft.
 struct QueuedProposal {
-    ticket: RequestId,
+    request_id: RequestId,
     proposal: wire::Proposal,
     bytes: usize,
 }
@@ -36,76 +36,77 @@ struct QueuedProposal {
 /// The proposals of one entry of the log.
 struct InFlightEntry {
     position: Position,
-    tickets: Vec<RequestId>,
+    request_ids: Vec<RequestId>,
     bytes: usize,
 }
 
 /// All proposals of one replica that have no answer yet.
 #[derive(Default)]
-pub(super) struct Proposals {
-    waiting: VecDeque<QueuedProposal>,
+pub(super) struct PendingProposals {
+    queued: VecDeque<QueuedProposal>,
     /// The entries proposed during the current leadership, in index order.
     in_flight: VecDeque<InFlightEntry>,
     /// The entries that this replica proposed before it lost the leadership, each with the ticks until its outcome is
     /// reported as unknown. A later leader may still commit such an entry, even if it is gone from this log. Its
     /// outcome is known only when an entry is applied at its index.
     in_doubt_entries: Vec<(u32, InFlightEntry)>,
-    bytes: usize,
-    count: usize,
+    pending_bytes: usize,
+    pending_count: usize,
 }
 
 /// One entry's worth of proposals, taken from the queue.
 pub(super) struct ProposalBatch {
-    pub(super) data: Vec<u8>,
-    tickets: Vec<RequestId>,
+    pub(super) entry_data: Vec<u8>,
+    request_ids: Vec<RequestId>,
     bytes: usize,
 }
 
 /// Answers to deliver to callers, each with the id of its request.
 pub(crate) type Replies = Vec<(RequestId, RequestOutcome)>;
 
-pub(crate) fn answer(replies: &mut Replies, ticket: RequestId, result: Result<(), ProposeError>) {
+pub(crate) fn reply_to_proposal(replies: &mut Replies, ticket: RequestId, result: Result<(), ProposeError>) {
     replies.push((ticket, RequestOutcome::Proposed(result)));
 }
 
-impl Proposals {
+impl PendingProposals {
     /// Returns whether another proposal of this size fits the limits.
     pub(super) fn has_room(&self, bytes: usize, limits: &Limits) -> bool {
-        self.count < limits.region_proposals && (self.count == 0 || self.bytes + bytes <= limits.region_bytes)
+        self.pending_count < limits.region_proposals
+            && (self.pending_count == 0 || self.pending_bytes + bytes <= limits.region_bytes)
     }
 
     /// Queues a proposal.
     pub(super) fn push(&mut self, ticket: RequestId, proposal: wire::Proposal, bytes: usize) {
-        self.count += 1;
-        self.bytes += bytes;
-        self.waiting.push_back(QueuedProposal { ticket, proposal, bytes });
+        self.pending_count += 1;
+        self.pending_bytes += bytes;
+        self.queued.push_back(QueuedProposal { request_id: ticket, proposal, bytes });
     }
 
     /// Returns whether any proposal is unanswered.
     pub(super) fn has_pending(&self) -> bool {
-        self.count > 0
+        self.pending_count > 0
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
     }
 
     /// Takes one entry's worth of queued proposals, which were all validated in `term`; `None` if the queue is empty.
     pub(super) fn take_batch(&mut self, term: Term) -> Option<ProposalBatch> {
         let mut command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: None };
-        let mut batch = ProposalBatch { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
+        let mut batch = ProposalBatch { entry_data: Vec::new(), request_ids: Vec::new(), bytes: 0 };
 
-        while let Some(next) = self.waiting.front() {
+        while let Some(next) = self.queued.front() {
             let is_full =
-                batch.bytes + next.bytes > ENTRY_BYTES_ABOUT || batch.tickets.len() >= ENTRY_PROPOSALS_AT_MOST;
+                batch.bytes + next.bytes > ENTRY_BYTES_ABOUT || batch.request_ids.len() >= ENTRY_PROPOSALS_AT_MOST;
             // A proposal that is too large for any entry gets one of its own.
-            if is_full && !batch.tickets.is_empty() {
+            if is_full && !batch.request_ids.is_empty() {
                 break;
             }
 
-            let next = self.waiting.pop_front().expect("it has a front");
+            let next = self.queued.pop_front().expect("it has a front");
             batch.bytes += next.bytes;
-            batch.tickets.push(next.ticket);
+            batch.request_ids.push(next.request_id);
 
             // An entry is one engine batch, and the writes of all other regions wait while that is written.
             let ends_entry = is_heavy_proposal(&next.proposal, next.bytes);
@@ -115,10 +116,10 @@ impl Proposals {
             }
         }
 
-        if batch.tickets.is_empty() {
+        if batch.request_ids.is_empty() {
             return None;
         }
-        batch.data = command.encode_to_vec();
+        batch.entry_data = command.encode_to_vec();
         Some(batch)
     }
 
@@ -128,15 +129,15 @@ impl Proposals {
             self.in_flight.back().is_none_or(|last| last.position.index < position.index),
             "entries are proposed in index order"
         );
-        self.in_flight.push_back(InFlightEntry { position, tickets: batch.tickets, bytes: batch.bytes });
+        self.in_flight.push_back(InFlightEntry { position, request_ids: batch.request_ids, bytes: batch.bytes });
     }
 
     /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
-    pub(super) fn on_dropped(&mut self, batch: ProposalBatch, error: &RegionError, replies: &mut Replies) {
-        self.bytes -= batch.bytes;
-        self.count -= batch.tickets.len();
-        for ticket in batch.tickets {
-            answer(replies, ticket, Err(error.clone().into()));
+    pub(super) fn on_proposal_dropped(&mut self, batch: ProposalBatch, error: &RegionError, replies: &mut Replies) {
+        self.pending_bytes -= batch.bytes;
+        self.pending_count -= batch.request_ids.len();
+        for ticket in batch.request_ids {
+            reply_to_proposal(replies, ticket, Err(error.clone().into()));
         }
     }
 
@@ -148,10 +149,10 @@ impl Proposals {
         outcome_timeout_ticks: u32,
         replies: &mut Replies,
     ) {
-        for waiting in self.waiting.drain(..) {
-            self.bytes -= waiting.bytes;
-            self.count -= 1;
-            answer(replies, waiting.ticket, Err(error.clone().into()));
+        for waiting in self.queued.drain(..) {
+            self.pending_bytes -= waiting.bytes;
+            self.pending_count -= 1;
+            reply_to_proposal(replies, waiting.request_id, Err(error.clone().into()));
         }
 
         self.in_doubt_entries.extend(self.in_flight.drain(..).map(|entry| (outcome_timeout_ticks, entry)));
@@ -211,7 +212,7 @@ impl Proposals {
 
         for entry in decided_entries {
             if entry.position.term == outcome.position.term {
-                assert_eq!(entry.tickets.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
+                assert_eq!(entry.request_ids.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
                 self.answer_entry_proposals(
                     entry,
                     |i| outcome.proposals[i].clone().map_err(ProposeError::from),
@@ -232,10 +233,10 @@ impl Proposals {
         result: impl Fn(usize) -> Result<(), ProposeError>,
         replies: &mut Replies,
     ) {
-        self.bytes -= entry.bytes;
-        self.count -= entry.tickets.len();
-        for (i, ticket) in entry.tickets.into_iter().enumerate() {
-            answer(replies, ticket, result(i));
+        self.pending_bytes -= entry.bytes;
+        self.pending_count -= entry.request_ids.len();
+        for (i, ticket) in entry.request_ids.into_iter().enumerate() {
+            reply_to_proposal(replies, ticket, result(i));
         }
     }
 }

@@ -12,7 +12,7 @@ impl Replica {
     fn voters_progress(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
         let voters = || self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let others = voters().filter(|peer| peer.id != self.peer.id);
-        let with_progress = others.filter_map(|peer| Some((peer, self.node.raft.prs().get(peer.id.0)?)));
+        let with_progress = others.filter_map(|peer| Some((peer, self.raw_node.raft.prs().get(peer.id.0)?)));
         (with_progress, voters().count() / 2)
     }
 
@@ -29,11 +29,11 @@ impl Replica {
     /// heartbeat. Does nothing if the follower has confirmed that index, or is being probed.
     pub(crate) fn send_commit_index(&mut self, store: StoreId) {
         let Some(peer) = self.region.peer_on(store).filter(|peer| peer.id != self.peer.id) else { return };
-        let committed = self.node.raft.raft_log.committed;
+        let committed = self.raw_node.raft.raft_log.committed;
         let is_behind =
             |progress: &Progress| progress.state == ProgressState::Replicate && progress.committed_index < committed;
-        if self.is_leader() && self.node.raft.prs().get(peer.id.0).is_some_and(is_behind) {
-            self.node.raft.send_append(peer.id.0);
+        if self.is_leader() && self.raw_node.raft.prs().get(peer.id.0).is_some_and(is_behind) {
+            self.raw_node.raft.send_append(peer.id.0);
         }
     }
 
@@ -42,11 +42,11 @@ impl Replica {
     /// membership change or leader transfer.
     pub(crate) fn can_defer_appends(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.is_leader()
-            && self.node.raft.lead_transferee.is_none()
-            && !self.changes.has_pending()
+            && self.raw_node.raft.lead_transferee.is_none()
+            && !self.admin_changes.has_pending_change_or_transfer()
             && !membership::is_joint(&self.region);
         let is_replicating = |progress: &Progress| progress.state == ProgressState::Replicate;
-        let progress = self.region.peer_on(store).and_then(|peer| self.node.raft.prs().get(peer.id.0));
+        let progress = self.region.peer_on(store).and_then(|peer| self.raw_node.raft.prs().get(peer.id.0));
         if !is_steady || !progress.is_some_and(is_replicating) {
             return false;
         }

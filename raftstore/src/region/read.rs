@@ -13,22 +13,22 @@ use crate::effect::{RequestId, RequestOutcome};
 /// The reads that share one ReadIndex request.
 struct ReadIndexBatch {
     id: u64,
-    tickets: Vec<RequestId>,
+    request_ids: Vec<RequestId>,
     /// The read index, known once a quorum has responded. The reads may proceed when it is applied.
-    index: Option<LogIndex>,
-    ticks_left: u32,
+    read_index: Option<LogIndex>,
+    ticks_until_timeout: u32,
 }
 
 /// All readers of one replica that have no answer yet.
 #[derive(Default)]
 pub(super) struct ReadIndexQueue {
-    waiting: Vec<RequestId>,
+    queued_reads: Vec<RequestId>,
     queued_reads_ticks_left: u32,
-    in_flight: VecDeque<ReadIndexBatch>,
-    last_id: u64,
+    in_flight_batches: VecDeque<ReadIndexBatch>,
+    last_batch_id: u64,
 }
 
-fn answer(replies: &mut Replies, tickets: Vec<RequestId>, result: &Result<(), RegionError>) {
+fn reply_to_reads(replies: &mut Replies, tickets: Vec<RequestId>, result: &Result<(), RegionError>) {
     replies.extend(tickets.into_iter().map(|ticket| (ticket, RequestOutcome::Readable(result.clone()))));
 }
 
@@ -36,45 +36,50 @@ impl ReadIndexQueue {
     /// Queues a read for the next ReadIndex request. The queued reads time out `limit_ticks` after the first was
     /// queued.
     pub(super) fn push(&mut self, ticket: RequestId, limit_ticks: u32) {
-        if self.waiting.is_empty() {
+        if self.queued_reads.is_empty() {
             self.queued_reads_ticks_left = limit_ticks;
         }
-        self.waiting.push(ticket);
+        self.queued_reads.push(ticket);
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub(super) fn has_queued_reads(&self) -> bool {
+        !self.queued_reads.is_empty()
     }
 
     /// How many readers have no answer yet.
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.in_flight.iter().map(|round| round.tickets.len()).sum::<usize>()
+        self.queued_reads.len() + self.in_flight_batches.iter().map(|round| round.request_ids.len()).sum::<usize>()
     }
 
     /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
     /// Ids start over after a restart, but raft-rs ignores responses from an older term, so they cannot be confused.
-    pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
-        debug_assert!(self.has_waiting(), "a round starts only for waiting reads");
-        self.last_id += 1;
-        let tickets = std::mem::take(&mut self.waiting);
-        self.in_flight.push_back(ReadIndexBatch { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
-        self.last_id.to_be_bytes().to_vec()
+    pub(super) fn start_read_index_request(&mut self, limit_ticks: u32) -> Vec<u8> {
+        debug_assert!(self.has_queued_reads(), "a round starts only for waiting reads");
+        self.last_batch_id += 1;
+        let tickets = std::mem::take(&mut self.queued_reads);
+        self.in_flight_batches.push_back(ReadIndexBatch {
+            id: self.last_batch_id,
+            request_ids: tickets,
+            read_index: None,
+            ticks_until_timeout: limit_ticks,
+        });
+        self.last_batch_id.to_be_bytes().to_vec()
     }
 
     /// Records the read index that a quorum has confirmed for the ReadIndex request with this context.
-    pub(super) fn on_confirmed(&mut self, context: &[u8], index: LogIndex) {
+    pub(super) fn on_read_index_confirmed(&mut self, context: &[u8], index: LogIndex) {
         let Ok(id) = context.try_into().map(u64::from_be_bytes) else { return };
-        if let Some(round) = self.in_flight.iter_mut().find(|round| round.id == id) {
-            round.index = Some(index);
+        if let Some(round) = self.in_flight_batches.iter_mut().find(|round| round.id == id) {
+            round.read_index = Some(index);
         }
     }
 
     /// Answers the reads whose read index is applied.
     pub(super) fn on_applied(&mut self, applied: LogIndex, replies: &mut Replies) {
-        self.in_flight.retain_mut(|round| {
-            let ready = round.index.is_some_and(|index| index <= applied);
+        self.in_flight_batches.retain_mut(|round| {
+            let ready = round.read_index.is_some_and(|index| index <= applied);
             if ready {
-                answer(replies, std::mem::take(&mut round.tickets), &Ok(()));
+                reply_to_reads(replies, std::mem::take(&mut round.request_ids), &Ok(()));
             }
             !ready
         });
@@ -83,27 +88,27 @@ impl ReadIndexQueue {
     /// Fails all pending reads with `error`.
     pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
         let error = Err(error.clone());
-        answer(replies, std::mem::take(&mut self.waiting), &error);
-        for round in self.in_flight.drain(..) {
-            answer(replies, round.tickets, &error);
+        reply_to_reads(replies, std::mem::take(&mut self.queued_reads), &error);
+        for round in self.in_flight_batches.drain(..) {
+            reply_to_reads(replies, round.request_ids, &error);
         }
     }
 
     /// Counts down the reads' timeouts, and fails the expired ones with `error`.
     pub(super) fn tick(&mut self, error: &RegionError, replies: &mut Replies) {
         // The reads that are not part of a ReadIndex request yet share one timeout.
-        if !self.waiting.is_empty() {
+        if !self.queued_reads.is_empty() {
             self.queued_reads_ticks_left = self.queued_reads_ticks_left.saturating_sub(1);
             if self.queued_reads_ticks_left == 0 {
-                answer(replies, std::mem::take(&mut self.waiting), &Err(error.clone()));
+                reply_to_reads(replies, std::mem::take(&mut self.queued_reads), &Err(error.clone()));
             }
         }
 
-        for round in &mut self.in_flight {
-            round.ticks_left = round.ticks_left.saturating_sub(1);
+        for round in &mut self.in_flight_batches {
+            round.ticks_until_timeout = round.ticks_until_timeout.saturating_sub(1);
         }
-        while let Some(round) = self.in_flight.pop_front_if(|round| round.ticks_left == 0) {
-            answer(replies, round.tickets, &Err(error.clone()));
+        while let Some(round) = self.in_flight_batches.pop_front_if(|round| round.ticks_until_timeout == 0) {
+            reply_to_reads(replies, round.request_ids, &Err(error.clone()));
         }
     }
 }

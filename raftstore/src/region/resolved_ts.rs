@@ -41,7 +41,7 @@ pub struct ResolvedTsState {
 impl ResolvedTsState {
     /// Records a resolved timestamp from the leader. `applied` is this replica's applied index.
     pub fn record(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
-        self.advance(applied);
+        self.promote_if_applied(applied);
 
         let is_newer_than =
             |other: &ResolvedTsMark| mark.epoch > other.epoch || (mark.epoch == other.epoch && mark.ts > other.ts);
@@ -53,12 +53,12 @@ impl ResolvedTsState {
         if self.unapplied_resolved_ts.as_ref().is_none_or(|pending| mark.epoch > pending.epoch) {
             self.unapplied_resolved_ts = Some(mark);
         }
-        self.advance(applied);
+        self.promote_if_applied(applied);
     }
 
     /// Returns the timestamp up to which a replica with this epoch and applied index can be read.
     pub fn readable(&mut self, epoch: Epoch, applied: LogIndex) -> Option<Timestamp> {
-        self.advance(applied);
+        self.promote_if_applied(applied);
         self.readable_resolved_ts.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
@@ -68,7 +68,7 @@ impl ResolvedTsState {
         self.unapplied_resolved_ts.or(self.readable_resolved_ts).map(|mark| mark.ts)
     }
 
-    fn advance(&mut self, applied: LogIndex) {
+    fn promote_if_applied(&mut self, applied: LogIndex) {
         if let Some(mark) = self.unapplied_resolved_ts.take_if(|mark| mark.index <= applied) {
             self.readable_resolved_ts = Some(mark);
         }

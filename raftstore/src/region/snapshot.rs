@@ -22,23 +22,23 @@ use crate::{
     snapshot::{InstallTask, MAX_OUTGOING_SNAPSHOTS, SnapshotMeta},
 };
 
-/// Collects the snapshot tasks that replicas issue during one batch of events. `free_slots` is how many more outgoing
-/// snapshots the store may keep.
+/// Collects the snapshot tasks that replicas issue during one batch of events. `free_outgoing_slots` is how many more
+/// outgoing snapshots the store may keep.
 #[derive(Debug)]
 pub(crate) struct SnapshotTaskBatch {
-    pub(crate) free_slots: usize,
+    pub(crate) free_outgoing_slots: usize,
     /// The stores whose disks are too full for a snapshot. None is built for or sent to them.
-    pub(crate) full_stores: Arc<BTreeSet<StoreId>>,
-    pub(crate) last_number: u64,
+    pub(crate) disk_full_stores: Arc<BTreeSet<StoreId>>,
+    pub(crate) last_snapshot_number: u64,
     pub(crate) tasks: Vec<SnapshotTask>,
 }
 
 impl Default for SnapshotTaskBatch {
     fn default() -> Self {
         SnapshotTaskBatch {
-            free_slots: MAX_OUTGOING_SNAPSHOTS,
-            full_stores: Arc::default(),
-            last_number: 0,
+            free_outgoing_slots: MAX_OUTGOING_SNAPSHOTS,
+            disk_full_stores: Arc::default(),
+            last_snapshot_number: 0,
             tasks: Vec::new(),
         }
     }
@@ -48,15 +48,15 @@ impl SnapshotTaskBatch {
     /// Issues a task to build an outgoing snapshot, and returns its id. Returns `None` if the store already keeps the
     /// maximum number of outgoing snapshots.
     fn request_build(&mut self, region: RegionId) -> Option<SnapshotId> {
-        self.free_slots = self.free_slots.checked_sub(1)?;
-        self.last_number += 1;
-        let id = SnapshotId { region, number: self.last_number };
+        self.free_outgoing_slots = self.free_outgoing_slots.checked_sub(1)?;
+        self.last_snapshot_number += 1;
+        let id = SnapshotId { region, number: self.last_snapshot_number };
         self.tasks.push(SnapshotTask::Make(id));
         Some(id)
     }
 
-    fn discard(&mut self, id: SnapshotId) {
-        self.free_slots += 1;
+    fn discard_outgoing(&mut self, id: SnapshotId) {
+        self.free_outgoing_slots += 1;
         self.tasks.push(SnapshotTask::Discard(id));
     }
 
@@ -77,7 +77,7 @@ struct RetainedSnapshot {
     /// install the snapshot.
     is_outdated: bool,
     receiving_peers: BTreeSet<PeerId>,
-    ticks_left: u32,
+    ticks_until_expiry: u32,
 }
 
 /// The stage of a snapshot that this replica is installing.
@@ -105,7 +105,7 @@ pub(crate) struct ReplicaToDestroy {
 pub(super) struct ReplicaSnapshots {
     region: RegionId,
     retention_ticks: u32,
-    retained: Option<RetainedSnapshot>,
+    outgoing: Option<RetainedSnapshot>,
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
     installed_count: u64,
@@ -113,17 +113,17 @@ pub(super) struct ReplicaSnapshots {
 
 impl ReplicaSnapshots {
     pub(super) fn new(region: RegionId, retention_ticks: u32) -> Self {
-        ReplicaSnapshots { region, retention_ticks, retained: None, incoming: None, installed_count: 0 }
+        ReplicaSnapshots { region, retention_ticks, outgoing: None, incoming: None, installed_count: 0 }
     }
 
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
     /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
     /// longer send.
     pub(super) fn request_build(&mut self, applied: LogIndex, batch: &mut SnapshotTaskBatch) -> bool {
-        let replaces_older = match &self.retained {
+        let replaces_older = match &self.outgoing {
             Some(retained) if !retained.is_offered_to_raft || !retained.receiving_peers.is_empty() => return false,
             Some(retained) => {
-                batch.discard(retained.id);
+                batch.discard_outgoing(retained.id);
                 true
             }
             None => false,
@@ -135,15 +135,15 @@ impl ReplicaSnapshots {
             is_offered_to_raft: false,
             is_outdated: false,
             receiving_peers: BTreeSet::new(),
-            ticks_left: self.retention_ticks,
+            ticks_until_expiry: self.retention_ticks,
         };
-        self.retained = batch.request_build(self.region).map(new_retained);
+        self.outgoing = batch.request_build(self.region).map(new_retained);
         replaces_older
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn mark_outdated(&mut self) {
-        if let Some(retained) = &mut self.retained {
+        if let Some(retained) = &mut self.outgoing {
             retained.is_outdated = true;
         }
     }
@@ -156,17 +156,17 @@ impl ReplicaSnapshots {
         snapshot_index: Option<LogIndex>,
         batch: &mut SnapshotTaskBatch,
     ) -> bool {
-        match (&mut self.retained, snapshot_index) {
+        match (&mut self.outgoing, snapshot_index) {
             (Some(retained), Some(index)) if retained.id == id && !retained.is_outdated => {
                 retained.keep_log_from = index;
                 retained.is_offered_to_raft = true;
-                retained.ticks_left = self.retention_ticks;
+                retained.ticks_until_expiry = self.retention_ticks;
                 true
             }
             // The build failed, or the region's range changed meanwhile, so the snapshot is useless.
             (Some(retained), _) if retained.id == id => {
-                batch.discard(id);
-                self.retained = None;
+                batch.discard_outgoing(id);
+                self.outgoing = None;
                 false
             }
             // A late result for a snapshot that was already discarded.
@@ -183,7 +183,7 @@ impl ReplicaSnapshots {
         batch: &mut SnapshotTaskBatch,
     ) -> bool {
         let Some(retained) =
-            self.retained.as_mut().filter(|retained| retained.is_offered_to_raft && !retained.is_outdated)
+            self.outgoing.as_mut().filter(|retained| retained.is_offered_to_raft && !retained.is_outdated)
         else {
             return false;
         };
@@ -194,9 +194,9 @@ impl ReplicaSnapshots {
 
     /// Records the end of a transfer, and restarts the snapshot's expiry timer.
     pub(super) fn on_transfer_finished(&mut self, id: SnapshotId, peer: PeerId) {
-        if let Some(retained) = self.retained.as_mut().filter(|retained| retained.id == id) {
+        if let Some(retained) = self.outgoing.as_mut().filter(|retained| retained.id == id) {
             retained.receiving_peers.remove(&peer);
-            retained.ticks_left = self.retention_ticks;
+            retained.ticks_until_expiry = self.retention_ticks;
         }
     }
 
@@ -204,30 +204,30 @@ impl ReplicaSnapshots {
     /// so; the caller must then stop offering the snapshot to raft-rs.
     pub(super) fn tick(&mut self, batch: &mut SnapshotTaskBatch) -> bool {
         let Some(retained) = self
-            .retained
+            .outgoing
             .as_mut()
             .filter(|retained| retained.is_offered_to_raft && retained.receiving_peers.is_empty())
         else {
             return false;
         };
 
-        retained.ticks_left = retained.ticks_left.saturating_sub(1);
-        let has_expired = retained.is_outdated || retained.ticks_left == 0;
+        retained.ticks_until_expiry = retained.ticks_until_expiry.saturating_sub(1);
+        let has_expired = retained.is_outdated || retained.ticks_until_expiry == 0;
         if has_expired {
-            batch.discard(retained.id);
-            self.retained = None;
+            batch.discard_outgoing(retained.id);
+            self.outgoing = None;
         }
         has_expired
     }
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
-        self.retained.as_ref().map(|retained| retained.keep_log_from)
+        self.outgoing.as_ref().map(|retained| retained.keep_log_from)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.
     pub(super) fn is_idle(&self) -> bool {
-        self.retained.is_none() && self.incoming.is_none()
+        self.outgoing.is_none() && self.incoming.is_none()
     }
 
     /// Returns whether a received snapshot is being installed. Until that is done, the replica sends no messages and
@@ -237,7 +237,7 @@ impl ReplicaSnapshots {
     }
 
     /// Returns a counter that is odd while a snapshot is being installed; see [`super::ReplicaView::restorations`].
-    pub(super) fn install_sequence(&self) -> u64 {
+    pub(super) fn install_seqlock_counter(&self) -> u64 {
         2 * self.installed_count + u64::from(self.is_installing())
     }
 
@@ -279,7 +279,7 @@ impl ReplicaSnapshots {
 
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Starts a waiting
     /// installation if the replica has no log write or apply task pending.
-    pub(super) fn blocks_ready(
+    pub(super) fn ready_awaits_install(
         &mut self,
         has_no_pending_writes: bool,
         task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
@@ -336,9 +336,9 @@ impl ReplicaSnapshots {
 
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
     /// stopped; see [`ReplicaSnapshots::is_install_running`].
-    pub(super) fn close(&mut self, batch: &mut SnapshotTaskBatch) {
-        if let Some(retained) = self.retained.take() {
-            batch.discard(retained.id);
+    pub(super) fn discard_all(&mut self, batch: &mut SnapshotTaskBatch) {
+        if let Some(retained) = self.outgoing.take() {
+            batch.discard_outgoing(retained.id);
         }
         if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {
             batch.discard_received(folder);
@@ -353,7 +353,7 @@ impl ReplicaSnapshots {
 
 /// Returns the Raft hard state to store with an installed snapshot: the current term and vote, with the snapshot's
 /// index as the commit index.
-pub(super) fn hard_state(raft: &HardState, position: Position) -> HardState {
+pub(super) fn hard_state_after_snapshot(raft: &HardState, position: Position) -> HardState {
     HardState { commit: position.index.0, ..raft.clone() }
 }
 
@@ -369,7 +369,10 @@ mod tests {
         let mut batch = SnapshotTaskBatch::default();
         assert!(!snapshots.request_build(LogIndex(20), &mut batch));
         assert!(!snapshots.request_build(LogIndex(21), &mut batch), "it is being made");
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS - 1, Some(LogIndex(20))));
+        assert_eq!(
+            (batch.free_outgoing_slots, snapshots.log_needed_from()),
+            (MAX_OUTGOING_SNAPSHOTS - 1, Some(LogIndex(20)))
+        );
         let id = SnapshotId { region: REGION, number: 1 };
         assert_eq!(batch.tasks, [SnapshotTask::Make(id)]);
 
@@ -384,7 +387,7 @@ mod tests {
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
         assert!(!snapshots.tick(&mut batch) && !snapshots.tick(&mut batch));
         assert!(snapshots.tick(&mut batch));
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
+        assert_eq!((batch.free_outgoing_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
         assert_eq!(batch.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
 
@@ -413,7 +416,7 @@ mod tests {
             !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut batch),
             "the borders moved while it was made"
         );
-        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
+        assert_eq!((batch.free_outgoing_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
     }
 
     #[test]
@@ -428,9 +431,9 @@ mod tests {
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
         assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch), "a late answer");
         assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut batch), "it failed");
-        assert_eq!(batch.free_slots, MAX_OUTGOING_SNAPSHOTS);
+        assert_eq!(batch.free_outgoing_slots, MAX_OUTGOING_SNAPSHOTS);
 
-        batch.free_slots = 0;
+        batch.free_outgoing_slots = 0;
         snapshots.request_build(LogIndex(90), &mut batch);
         assert_eq!(snapshots.log_needed_from(), None);
     }

@@ -8,8 +8,8 @@
 //!
 //! In the drawing, `r2@1/3` is region 2 with conf_ver 1 and version 3.
 //!
-//! No data moves; each store splits its replica when it applies the entry. The leader calls [`plan`] to validate the
-//! split before proposing it, and every replica calls it again at apply.
+//! No data moves; each store splits its replica when it applies the entry. The leader calls [`regions_after_split`] to
+//! validate the split before proposing it, and every replica calls it again at apply.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,10 @@ use proto::{Epoch, KeyRange, Peer, PeerId, Region, RegionId, wire};
 use crate::api::NewRegion;
 
 /// The maximum number of new regions per split, because their first records go into one engine batch.
-const MAX_NEW_REGIONS: usize = 1024;
+const MAX_NEW_REGIONS_PER_SPLIT: usize = 1024;
 
 /// Returns all regions after the split, in key order, or why the split is invalid.
-pub(crate) fn plan(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Region>, String> {
+pub(crate) fn regions_after_split(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Region>, String> {
     check_new_regions(region, new_regions)?;
 
     // All resulting regions get the same new epoch: the parent's version plus the number of new regions.
@@ -41,8 +41,8 @@ pub(crate) fn plan(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Reg
 
 /// Checks that the new regions begin inside `region` in key order, and have unused ids for themselves and their peers.
 fn check_new_regions(region: &Region, new_regions: &[NewRegion]) -> Result<(), String> {
-    if new_regions.is_empty() || new_regions.len() > MAX_NEW_REGIONS {
-        return Err(format!("a split makes 1 to {MAX_NEW_REGIONS} new regions, not {}", new_regions.len()));
+    if new_regions.is_empty() || new_regions.len() > MAX_NEW_REGIONS_PER_SPLIT {
+        return Err(format!("a split makes 1 to {MAX_NEW_REGIONS_PER_SPLIT} new regions, not {}", new_regions.len()));
     }
 
     let mut peer_ids: BTreeSet<PeerId> = region.peers.iter().map(|peer| peer.id).collect();
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_parts_cover_the_whole_and_keep_stores_and_roles() {
-        let all = plan(&parent(), &[new("g", 7), new("p", 8)]).unwrap();
+        let all = regions_after_split(&parent(), &[new("g", 7), new("p", 8)]).unwrap();
         let parts: Vec<_> = all.iter().map(|r| (r.id.0, r.range.clone(), r.epoch.version)).collect();
         assert_eq!(
             parts,
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let refused = |at: &[NewRegion]| plan(&parent(), at).unwrap_err();
+        let refused = |at: &[NewRegion]| regions_after_split(&parent(), at).unwrap_err();
         assert!(refused(&[]).contains("makes 1 to"));
         for bad in ["a", "c", "x", "z"] {
             assert!(refused(&[new(bad, 7)]).contains("inside"), "{bad}");
@@ -138,7 +138,7 @@ mod tests {
         fn ranges_join_without_gap(mut starts in prop::collection::btree_set("[d-w]{1,3}", 1..8)) {
             starts.remove("c");
             let at: Vec<_> = starts.iter().enumerate().map(|(i, s)| new(s, i as u64 + 10)).collect();
-            let all = plan(&parent(), &at).unwrap();
+            let all = regions_after_split(&parent(), &at).unwrap();
             prop_assert_eq!(from_wire(to_wire(&at)), at);
             prop_assert_eq!(&all[0].range.start, &parent().range.start);
             prop_assert_eq!(&all[all.len() - 1].range.end, &parent().range.end);

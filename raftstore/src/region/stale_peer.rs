@@ -26,7 +26,7 @@ use tracing::debug;
 
 use super::{
     Replica, message,
-    outbox::{Outbox, Removal},
+    outbox::{Outbox, ReplicaRemoval},
 };
 
 /// The maximum number of peers that a replica remembers although they are not in its copy of the membership yet. Such a
@@ -44,7 +44,7 @@ pub(super) struct UnknownPeers {
 }
 
 impl UnknownPeers {
-    pub(super) fn peer(&self, id: PeerId) -> Option<Peer> {
+    pub(super) fn find_peer(&self, id: PeerId) -> Option<Peer> {
         self.peers.iter().copied().find(|p| p.id == id)
     }
 
@@ -58,7 +58,7 @@ impl UnknownPeers {
 }
 
 /// Extracts the sending peer and its epoch from an envelope.
-fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::DropReason> {
+fn sender_peer_and_epoch(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::DropReason> {
     let from = envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::DropReason("it names no sender"))?;
     Ok((from, envelope.epoch.map(Epoch::from).unwrap_or_default()))
 }
@@ -66,7 +66,7 @@ fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::Dro
 impl Replica {
     /// Returns the peer that sent a Raft message. Fails, so that the message is dropped, if that peer cannot be a
     /// member of the region.
-    pub(super) fn sender(
+    pub(super) fn validated_sender(
         &mut self,
         message: &Message,
         envelope: &wire::RaftMessage,
@@ -75,7 +75,7 @@ impl Replica {
             return Ok(peer);
         }
 
-        let (from, epoch) = sender_of(envelope)?;
+        let (from, epoch) = sender_peer_and_epoch(envelope)?;
         if from.id.0 != message.from {
             return Err(message::DropReason("its sender is not the one who wrote it"));
         }
@@ -93,7 +93,7 @@ impl Replica {
     /// the message is fully handled.
     pub(crate) fn notify_stale_peer(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
         // `envelope.asks` marks the question "am I still a member?". It carries no Raft message, so it ends here.
-        let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
+        let Ok((from, epoch)) = sender_peer_and_epoch(envelope) else { return envelope.asks };
         let is_sender_behind = match epoch.conf_ver {
             // An uninitialised sender may be a new peer. Only a leader that is up to date knows that it is not.
             0 => self.has_applied_current_term(),
@@ -101,7 +101,7 @@ impl Replica {
         };
         let is_removed = self.is_initialised() && self.region.peer(from.id).is_none() && is_sender_behind;
 
-        let is_campaigning = || message::decode(envelope).is_ok_and(|m| message::asks_for_vote(m.get_msg_type()));
+        let is_campaigning = || message::decode(envelope).is_ok_and(|m| message::is_vote_request(m.get_msg_type()));
         if is_removed && (envelope.asks || is_campaigning()) {
             debug!(region = self.region.id.0, from = from.id.0, "a replica that is no peer any more is told so");
             let answer = wire::RaftMessage {
@@ -129,7 +129,7 @@ impl Replica {
         let is_newer = current.id == self.region.id && current.epoch.conf_ver > self.region.epoch.conf_ver;
         if is_newer && current.peer(self.peer.id).is_none() {
             let reason = "another replica says that it is no peer any more";
-            out.pending_removals.push(Removal {
+            out.pending_removals.push(ReplicaRemoval {
                 region: self.region.id,
                 epoch: current.epoch,
                 reason,
@@ -141,7 +141,7 @@ impl Replica {
     /// Asks the known peers whether this replica is still a member, after a long time without a leader. Call it every
     /// tick.
     pub(super) fn ask_peers_if_still_member(&mut self, out: &mut Outbox) {
-        let raft = &self.node.raft;
+        let raft = &self.raw_node.raft;
         let is_timer_fresh = raft.election_elapsed < self.config.election_ticks as usize;
         let hears_leader = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && is_timer_fresh;
         if raft.state == StateRole::Leader || hears_leader {

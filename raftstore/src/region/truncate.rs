@@ -21,7 +21,7 @@ use raft::eraftpb::Entry;
 use crate::{config::LogBounds, log::Position};
 
 /// While a live peer is catching up, the Raft log may grow to this many times its normal size limits.
-pub(super) const CATCH_UP_LIMIT_FACTOR: u64 = 4;
+pub(super) const CATCH_UP_LOG_LIMIT_FACTOR: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
 /// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
 const SIZE_SAMPLES_PER_FULL_LOG: u64 = 64;
@@ -29,35 +29,35 @@ const SIZE_SAMPLES_PER_FULL_LOG: u64 = 64;
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
 struct LogSize {
-    total: u64,
+    appended_bytes: u64,
     /// The total bytes of the entries that have been truncated from the log.
     truncated_bytes: u64,
-    samples: VecDeque<(LogIndex, u64)>,
+    appended_bytes_samples: VecDeque<(LogIndex, u64)>,
 }
 
 /// The state that determines how far the log may be truncated.
 #[derive(Debug)]
-pub(super) struct Truncation {
-    bounds: LogBounds,
-    truncated: LogIndex,
+pub(super) struct LogTruncation {
+    log_limits: LogBounds,
+    truncated_index: LogIndex,
     /// Entries up to this index will not be sent to any peer again.
     truncatable_index: LogIndex,
     /// The applied index at the state engine's last sync.
-    synced_index: LogIndex,
-    size: LogSize,
+    synced_applied_index: LogIndex,
+    log_size: LogSize,
 }
 
-impl Truncation {
+impl LogTruncation {
     /// Creates the state at startup, when everything up to `applied` is durable and the log ends at `last`.
     pub(super) fn new(bounds: LogBounds, truncated: Position, applied: LogIndex, last: LogIndex) -> Self {
         // The size of the entries from before the start is unknown, so they count as worth a truncation.
         let samples = VecDeque::from_iter((last > truncated.index).then_some((last, 0)));
-        Truncation {
-            bounds,
-            truncated: truncated.index,
+        LogTruncation {
+            log_limits: bounds,
+            truncated_index: truncated.index,
             truncatable_index: truncated.index,
-            synced_index: applied,
-            size: LogSize { samples, ..LogSize::default() },
+            synced_applied_index: applied,
+            log_size: LogSize { appended_bytes_samples: samples, ..LogSize::default() },
         }
     }
 
@@ -72,59 +72,60 @@ impl Truncation {
 
     /// Returns whether a power loss could lose some of the entries up to `applied` from the state engine.
     pub(super) fn needs_engine_sync(&self, applied: LogIndex) -> bool {
-        applied > self.synced_index
+        applied > self.synced_applied_index
     }
 
     pub(super) fn on_engine_synced(&mut self, applied: LogIndex) {
-        self.synced_index = self.synced_index.max(applied);
+        self.synced_applied_index = self.synced_applied_index.max(applied);
     }
 
     /// Adds the appended entries to the log's size. Overwritten entries are not subtracted, because they are rare.
     pub(super) fn on_appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
-        self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
+        self.log_size.appended_bytes += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
 
         // Sample the log's size at fixed steps, so that a size can be mapped to an index.
-        let last_sample = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
-        if self.size.total - last_sample >= self.bounds.bytes / SIZE_SAMPLES_PER_FULL_LOG {
-            self.size.samples.push_back((LogIndex(last.index), self.size.total));
+        let last_sample =
+            self.log_size.appended_bytes_samples.back().map_or(self.log_size.truncated_bytes, |(_, total)| *total);
+        if self.log_size.appended_bytes - last_sample >= self.log_limits.bytes / SIZE_SAMPLES_PER_FULL_LOG {
+            self.log_size.appended_bytes_samples.push_back((LogIndex(last.index), self.log_size.appended_bytes));
         }
     }
 
     /// Returns the index in the middle of the log if the log is too large, and otherwise `None`. Too large means above
     /// its entry limit or byte limit, multiplied by `times`.
     pub(super) fn midpoint_if_oversized(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
-        let entries = last.0.saturating_sub(self.truncated.0);
-        if entries > self.bounds.entries * times {
-            return Some(LogIndex(self.truncated.0 + entries / 2));
+        let entries = last.0.saturating_sub(self.truncated_index.0);
+        if entries > self.log_limits.entries * times {
+            return Some(LogIndex(self.truncated_index.0 + entries / 2));
         }
 
-        let bytes = self.size.total - self.size.truncated_bytes;
-        if bytes <= self.bounds.bytes * times {
+        let bytes = self.log_size.appended_bytes - self.log_size.truncated_bytes;
+        if bytes <= self.log_limits.bytes * times {
             return None;
         }
-        let middle = self.size.truncated_bytes + bytes / 2;
-        self.size.samples.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
+        let middle = self.log_size.truncated_bytes + bytes / 2;
+        self.log_size.appended_bytes_samples.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
     /// Returns the index up to which the log should be truncated now, or `None` if that would free too little.
     /// Only a planted bug passes `planted_end`, which overrides the index.
-    pub(super) fn due_index(&self, last: LogIndex, planted_end: Option<LogIndex>) -> Option<LogIndex> {
+    pub(super) fn index_to_truncate_now(&self, last: LogIndex, planted_end: Option<LogIndex>) -> Option<LogIndex> {
         // A crash loses what the state engine has not synced, and only the log can then restore it.
-        let safe_end = self.truncatable_index.min(self.synced_index).min(last);
+        let safe_end = self.truncatable_index.min(self.synced_applied_index).min(last);
         let end = planted_end.unwrap_or(safe_end);
 
         // A truncation costs a log write, so it must free many entries, or the bytes up to a size sample.
-        let entries_at_least = if planted_end.is_some() { 1 } else { self.bounds.cut_entries };
-        let frees_entries = end.0 >= self.truncated.0 + entries_at_least;
-        let frees_bytes = self.size.samples.front().is_some_and(|(index, _)| *index <= end);
+        let entries_at_least = if planted_end.is_some() { 1 } else { self.log_limits.cut_entries };
+        let frees_entries = end.0 >= self.truncated_index.0 + entries_at_least;
+        let frees_bytes = self.log_size.appended_bytes_samples.front().is_some_and(|(index, _)| *index <= end);
         (frees_entries || frees_bytes).then_some(end)
     }
 
     pub(super) fn on_truncated(&mut self, end: LogIndex) {
-        self.truncated = end;
-        while let Some((_, total)) = self.size.samples.pop_front_if(|(index, _)| *index <= end) {
-            self.size.truncated_bytes = total;
+        self.truncated_index = end;
+        while let Some((_, total)) = self.log_size.appended_bytes_samples.pop_front_if(|(index, _)| *index <= end) {
+            self.log_size.truncated_bytes = total;
         }
     }
 }
@@ -137,8 +138,8 @@ mod tests {
 
     const BOUNDS: LogBounds = LogBounds { entries: 10_000, bytes: 64_000, cut_entries: 1000 };
 
-    fn truncation() -> Truncation {
-        Truncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, LogIndex(5), LogIndex(5))
+    fn truncation() -> LogTruncation {
+        LogTruncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, LogIndex(5), LogIndex(5))
     }
 
     #[test]
@@ -146,15 +147,15 @@ mod tests {
         let mut truncation = truncation();
         let last = LogIndex(9000);
         truncation.on_engine_synced(LogIndex(8000));
-        assert_eq!(truncation.due_index(last, None), None, "a peer has nothing");
+        assert_eq!(truncation.index_to_truncate_now(last, None), None, "a peer has nothing");
         truncation.set_truncatable_index(LogIndex(5000));
-        assert_eq!(truncation.due_index(last, None), Some(LogIndex(5000)));
+        assert_eq!(truncation.index_to_truncate_now(last, None), Some(LogIndex(5000)));
         truncation.on_truncated(LogIndex(5000));
         truncation.set_truncatable_index(LogIndex(9000));
         truncation.set_truncatable_index(LogIndex(10));
-        assert_eq!(truncation.due_index(last, None), Some(LogIndex(8000)), "never beyond the synced state");
+        assert_eq!(truncation.index_to_truncate_now(last, None), Some(LogIndex(8000)), "never beyond the synced state");
         truncation.on_truncated(LogIndex(8000));
-        assert_eq!(truncation.due_index(last, None), None);
+        assert_eq!(truncation.index_to_truncate_now(last, None), None);
     }
 
     #[test]
@@ -164,10 +165,10 @@ mod tests {
             let last = LogIndex(index);
             truncation.on_appended(&[Entry { index, data: vec![7; bytes].into(), ..Entry::default() }]);
             truncation.set_truncatable_index(last);
-            assert_eq!(truncation.due_index(last, None), None, "the state is not synced");
+            assert_eq!(truncation.index_to_truncate_now(last, None), None, "the state is not synced");
             truncation.on_engine_synced(last);
-            assert_eq!(truncation.due_index(last, None), is_due.then_some(last));
-            if let Some(index) = truncation.due_index(last, None) {
+            assert_eq!(truncation.index_to_truncate_now(last, None), is_due.then_some(last));
+            if let Some(index) = truncation.index_to_truncate_now(last, None) {
                 truncation.on_truncated(index);
             }
         }
@@ -176,12 +177,12 @@ mod tests {
     #[test]
     fn entries_from_before_the_start_are_cut_once() {
         let last = LogIndex(9);
-        let mut truncation = Truncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, last, last);
-        assert_eq!(truncation.due_index(last, None), None, "a peer may need them");
+        let mut truncation = LogTruncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, last, last);
+        assert_eq!(truncation.index_to_truncate_now(last, None), None, "a peer may need them");
         truncation.set_truncatable_index(last);
-        assert_eq!(truncation.due_index(last, None), Some(last));
+        assert_eq!(truncation.index_to_truncate_now(last, None), Some(last));
         truncation.on_truncated(last);
-        assert_eq!(truncation.due_index(last, None), None);
+        assert_eq!(truncation.index_to_truncate_now(last, None), None);
     }
 
     #[test]

@@ -80,11 +80,11 @@ pub struct ReplicaView {
 impl ReplicaView {
     /// Returns an EpochMismatch error with the current region and the regions last split off it.
     pub fn epoch_mismatch(&self) -> RegionError {
-        epoch_mismatch(&self.region, &self.split_off)
+        epoch_mismatch_error(&self.region, &self.split_off)
     }
 }
 
-pub(crate) fn epoch_mismatch(region: &Region, split_off: &[Arc<Region>]) -> RegionError {
+pub(crate) fn epoch_mismatch_error(region: &Region, split_off: &[Arc<Region>]) -> RegionError {
     let all: Vec<&Region> = std::iter::once(region).chain(split_off.iter().map(|r| &**r)).collect();
     RegionError::epoch_mismatch(&all)
 }

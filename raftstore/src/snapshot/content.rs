@@ -19,7 +19,7 @@ use crate::{
 /// The format version of the snapshot metadata that this build writes and reads.
 const FORMAT_VERSION: u32 = 1;
 /// The maximum number of files in one snapshot, which is hundreds of times what a normal region needs.
-const MAX_PARTS: usize = 4096;
+const MAX_SNAPSHOT_FILES: usize = 4096;
 
 /// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +51,8 @@ pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, Merge
     if content.format != FORMAT_VERSION {
         return Err(format!("it has format {}, this version knows {FORMAT_VERSION}", content.format));
     }
-    if content.parts.len() > MAX_PARTS {
-        return Err(format!("{} parts are more than {MAX_PARTS}", content.parts.len()));
+    if content.parts.len() > MAX_SNAPSHOT_FILES {
+        return Err(format!("{} parts are more than {MAX_SNAPSHOT_FILES}", content.parts.len()));
     }
 
     let region = content.region.ok_or("it names no region")?;

@@ -19,12 +19,12 @@ pub(crate) const MAX_INCOMING_SNAPSHOTS: usize = 4;
 pub struct SnapshotReceiver {
     shared: Arc<Shared>,
     engine: Arc<dyn Engine>,
-    message: wire::RaftMessage,
-    content: SnapshotMeta,
+    raft_message: wire::RaftMessage,
+    meta: SnapshotMeta,
     folder: String,
-    part: usize,
-    offset: u64,
-    hasher: crc32fast::Hasher,
+    file_index: usize,
+    file_offset: u64,
+    file_crc_hasher: crc32fast::Hasher,
     is_complete: bool,
 }
 
@@ -39,16 +39,16 @@ impl SnapshotReceiver {
         let engine = shared.engine.clone();
         engine.files().create(&folder).map_err(|e| e.to_string())?;
         let hasher = crc32fast::Hasher::new();
-        shared.metrics.received.begin();
+        shared.metrics.snapshots_received.record_start();
         Ok(SnapshotReceiver {
             shared,
             engine,
-            message,
-            content,
+            raft_message: message,
+            meta: content,
             folder,
-            part: 0,
-            offset: 0,
-            hasher,
+            file_index: 0,
+            file_offset: 0,
+            file_crc_hasher: hasher,
             is_complete: false,
         })
     }
@@ -56,40 +56,43 @@ impl SnapshotReceiver {
     /// Checks the next block and writes it to disk. An error ends the transfer.
     pub fn block(&mut self, block: &wire::SnapshotBlock) -> Result<(), String> {
         // The snapshot's files (parts) arrive one after another, each as consecutive blocks.
-        let part = self.content.parts.get(self.part).ok_or("there are more blocks than parts")?;
-        let end = self.offset + block.data.len() as u64;
-        let is_next_block = block.part as usize == self.part && block.offset == self.offset;
+        let part = self.meta.parts.get(self.file_index).ok_or("there are more blocks than parts")?;
+        let end = self.file_offset + block.data.len() as u64;
+        let is_next_block = block.part as usize == self.file_index && block.offset == self.file_offset;
         if !is_next_block || block.data.is_empty() || end > part.bytes {
             return Err(format!(
                 "a block of part {} at {} instead of part {} at {}",
-                block.part, block.offset, self.part, self.offset
+                block.part, block.offset, self.file_index, self.file_offset
             ));
         }
 
-        self.engine.files().append(&self.folder, &part_name(self.part), &block.data).map_err(|e| e.to_string())?;
-        self.hasher.update(&block.data);
-        self.offset = end;
+        self.engine
+            .files()
+            .append(&self.folder, &part_name(self.file_index), &block.data)
+            .map_err(|e| e.to_string())?;
+        self.file_crc_hasher.update(&block.data);
+        self.file_offset = end;
 
-        if self.offset == part.bytes {
-            let checksum = std::mem::take(&mut self.hasher).finalize();
+        if self.file_offset == part.bytes {
+            let checksum = std::mem::take(&mut self.file_crc_hasher).finalize();
             if checksum != part.checksum {
-                return Err(format!("part {} has checksum {checksum:08x}, not {:08x}", self.part, part.checksum));
+                return Err(format!("part {} has checksum {checksum:08x}, not {:08x}", self.file_index, part.checksum));
             }
-            self.part += 1;
-            self.offset = 0;
+            self.file_index += 1;
+            self.file_offset = 0;
         }
         Ok(())
     }
 
     /// Syncs the files after the last block, and notifies the replica.
     pub fn finish(mut self) -> Result<(), String> {
-        if self.part < self.content.parts.len() {
-            return Err(format!("it ends in part {} of {}", self.part, self.content.parts.len()));
+        if self.file_index < self.meta.parts.len() {
+            return Err(format!("it ends in part {} of {}", self.file_index, self.meta.parts.len()));
         }
 
         // An installation resumes from these files after a crash, so they must be durable before it can start.
         self.engine.files().sync(&self.folder).map_err(|e| e.to_string())?;
-        let arrived = ArrivedSnapshot { message: self.message.clone(), folder: self.folder.clone() };
+        let arrived = ArrivedSnapshot { message: self.raft_message.clone(), folder: self.folder.clone() };
         self.shared.inbox.push(Event::SnapshotArrived(Box::new(arrived))).map_err(|_| "the store stops")?;
         self.is_complete = true;
         Ok(())
@@ -99,7 +102,7 @@ impl SnapshotReceiver {
 impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
         self.shared.incoming_snapshot_count.fetch_sub(1, std::sync::atomic::Ordering::AcqRel);
-        self.shared.metrics.received.end(self.is_complete.then_some(self.content.bytes()));
+        self.shared.metrics.snapshots_received.record_end(self.is_complete.then_some(self.meta.bytes()));
         if !self.is_complete
             && let Err(error) = self.engine.files().remove(&self.folder)
         {

@@ -27,7 +27,7 @@ use tracing::info;
 
 use super::content::{SnapshotMeta, from_wire, to_wire};
 use crate::{
-    apply::tombstone_writes,
+    apply::tombstone_ops,
     engine::{Engine, EngineError, PART_FAMILIES, WriteBatch, WriteOp, check_parts},
     keys::{self, ApplyState, Tombstone},
     log::{LogBatch, LogEngine, LogError, Position, RegionLog},
@@ -80,7 +80,7 @@ impl From<InstallError> for BootError {
 }
 
 /// Encodes the marker record, which holds all that is needed to resume the installation after a crash.
-fn encode_marker(task: &InstallTask) -> Bytes {
+fn encode_install_marker(task: &InstallTask) -> Bytes {
     let SnapshotMeta { position, region, merges, parts } = &task.content;
     let marker = wire::SnapshotMarker {
         content: Some(to_wire(region, merges, parts)),
@@ -89,7 +89,7 @@ fn encode_marker(task: &InstallTask) -> Bytes {
         hard_state: task.hard_state.write_to_bytes().expect("three numbers").into(),
         folder: task.folder.clone(),
         cleared: task.cleared.iter().map(Into::into).collect(),
-        merged_away: task.merged_away.iter().map(encode_merged_away).collect(),
+        merged_away: task.merged_away.iter().map(encode_merged_source).collect(),
     };
 
     let mut value = BytesMut::with_capacity(1 + marker.encoded_len());
@@ -98,7 +98,7 @@ fn encode_marker(task: &InstallTask) -> Bytes {
     value.freeze()
 }
 
-fn encode_merged_away(source: &MergedSource) -> wire::MergedAway {
+fn encode_merged_source(source: &MergedSource) -> wire::MergedAway {
     let (target, version) = source.tombstone.merged.unwrap_or_default();
     wire::MergedAway {
         region_id: source.region.0,
@@ -109,7 +109,7 @@ fn encode_merged_away(source: &MergedSource) -> wire::MergedAway {
     }
 }
 
-fn decode_merged_away(source: wire::MergedAway) -> MergedSource {
+fn decode_merged_source(source: wire::MergedAway) -> MergedSource {
     let epoch = source.epoch.map(Epoch::from).unwrap_or_default();
     let merged = Some((RegionId(source.target_id), source.target_version));
     MergedSource {
@@ -119,7 +119,7 @@ fn decode_merged_away(source: wire::MergedAway) -> MergedSource {
 }
 
 /// Decodes the marker record of an interrupted snapshot installation into the task that resumes it.
-fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
+fn decode_install_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     let corrupt = |reason: String| EngineError::Corrupt(format!("snapshot marker: {reason}"));
     let Some((&keys::FORMAT_VERSION, body)) = value.split_first() else {
         return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::FORMAT_VERSION)));
@@ -134,7 +134,7 @@ fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
         hard_state,
         folder: marker.folder,
         cleared: marker.cleared.into_iter().map(Into::into).collect(),
-        merged_away: marker.merged_away.into_iter().map(decode_merged_away).collect(),
+        merged_away: marker.merged_away.into_iter().map(decode_merged_source).collect(),
     })
 }
 
@@ -150,16 +150,21 @@ enum InstallStep {
 /// A snapshot installation in progress.
 pub struct SnapshotInstaller {
     engine: Arc<dyn Engine>,
-    log: Arc<dyn LogEngine>,
+    log_engine: Arc<dyn LogEngine>,
     task: InstallTask,
-    next: InstallStep,
+    next_step: InstallStep,
 }
 
 impl SnapshotInstaller {
     /// Creates an installer for a received snapshot. `unmarked` injects a bug for tests: it skips writing the marker
     /// that lets the installation resume after a crash.
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: InstallTask, unmarked: bool) -> Self {
-        SnapshotInstaller { engine, log, task, next: if unmarked { InstallStep::Cut } else { InstallStep::Mark } }
+        SnapshotInstaller {
+            engine,
+            log_engine: log,
+            task,
+            next_step: if unmarked { InstallStep::Cut } else { InstallStep::Mark },
+        }
     }
 
     /// The region whose state is being replaced.
@@ -171,10 +176,10 @@ impl SnapshotInstaller {
     /// must stop.
     pub fn step(&mut self) -> Result<bool, InstallError> {
         let region = self.region();
-        self.next = match self.next {
+        self.next_step = match self.next_step {
             // Once the marker is durable, startup finishes the installation after a crash.
             InstallStep::Mark => {
-                let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(region), encode_marker(&self.task));
+                let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(region), encode_install_marker(&self.task));
                 self.write(vec![marker])?;
                 self.engine.sync()?;
                 InstallStep::Cut
@@ -184,7 +189,7 @@ impl SnapshotInstaller {
                 InstallStep::Replace(0)
             }
             InstallStep::Replace(index) => {
-                self.replace_records(PART_FAMILIES[index])?;
+                self.replace_column_family(PART_FAMILIES[index])?;
                 if index + 1 < PART_FAMILIES.len() { InstallStep::Replace(index + 1) } else { InstallStep::Settle }
             }
             InstallStep::Settle => {
@@ -204,7 +209,7 @@ impl SnapshotInstaller {
     }
 
     /// Replaces the old records of one column family by those of the snapshot.
-    fn replace_records(&self, cf: Cf) -> Result<(), EngineError> {
+    fn replace_column_family(&self, cf: Cf) -> Result<(), EngineError> {
         let clear = |range: &KeyRange| WriteOp::DeleteRange(cf, range.start.clone(), range.end.clone());
         self.write(self.task.cleared.iter().map(clear).collect())?;
         self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
@@ -212,7 +217,7 @@ impl SnapshotInstaller {
         // Ingested records bypass the write path, so the index of runs and the observer have not seen them.
         let range = &self.task.content.region.range;
         if cf == Cf::Lock {
-            self.engine.run_tracker().load(&*self.engine.snapshot(), range)?;
+            self.engine.run_tracker().index_runs_in_range(&*self.engine.snapshot(), range)?;
         }
         self.engine.observer().after_snapshot_ingest(range);
         Ok(())
@@ -229,7 +234,7 @@ impl SnapshotInstaller {
             ..RegionLog::default()
         };
         let sync = true;
-        self.log.write(LogBatch { regions: vec![(self.region(), change)] }, sync)
+        self.log_engine.write(LogBatch { regions: vec![(self.region(), change)] }, sync)
     }
 
     /// Completes the installation in one synced batch: writes the region's metadata and applied index, deletes the
@@ -250,7 +255,7 @@ impl SnapshotInstaller {
             WriteOp::Delete(Cf::Meta, keys::snapshot_key(region.id)),
         ];
         for source in &self.task.merged_away {
-            ops.extend(tombstone_writes(source.region, source.tombstone));
+            ops.extend(tombstone_ops(source.region, source.tombstone));
         }
 
         self.write(ops)?;
@@ -259,14 +264,17 @@ impl SnapshotInstaller {
 }
 
 /// Finishes interrupted installations and deletes all other snapshot folders. Runs at startup, before replicas load.
-pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Result<(), BootError> {
+pub(crate) fn recover_interrupted_installs(
+    engine: &Arc<dyn Engine>,
+    log: &Arc<dyn LogEngine>,
+) -> Result<(), BootError> {
     // Each installation writes a marker record first and deletes it last, so a marker means an interrupted one.
     let snapshot = engine.snapshot();
     let (first, end) = keys::snapshot_keys();
     let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
     let mut has_marker = cursor.seek_to_first()?;
     while has_marker {
-        let task = decode_marker(cursor.value())?;
+        let task = decode_install_marker(cursor.value())?;
         let SnapshotMeta { position, region, .. } = &task.content;
         info!(region = region.id.0, index = position.index.0, "a snapshot is taken again after a restart");
 
@@ -277,7 +285,7 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
 
         // The marker is on disk already, so resume with the step after it.
         let mut installer =
-            SnapshotInstaller { engine: engine.clone(), log: log.clone(), task, next: InstallStep::Cut };
+            SnapshotInstaller { engine: engine.clone(), log_engine: log.clone(), task, next_step: InstallStep::Cut };
         while !installer.step()? {}
         has_marker = cursor.next()?;
     }

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use proto::{Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire};
 use raft::eraftpb::{Entry, HardState};
 
-use super::{InstallTask, MAX_INCOMING_SNAPSHOTS, MergedSource, SnapshotInstaller, SnapshotMeta, install::recover};
+use super::{
+    InstallTask, MAX_INCOMING_SNAPSHOTS, MergedSource, SnapshotInstaller, SnapshotMeta,
+    install::recover_interrupted_installs,
+};
 use crate::{
     Event, Instant, MonotonicClock, StoreConfig, StoreCore, StoreHandle,
     engine::{
@@ -146,9 +149,9 @@ fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(D
     assert_eq!(done.last().copied().unwrap_or(false), steps == STEPS);
     drop(taking);
     let disk = crash(disk);
-    recover(&disk.0, &disk.1).unwrap();
+    recover_interrupted_installs(&disk.0, &disk.1).unwrap();
     check(&disk, steps > 0);
-    recover(&disk.0, &disk.1).unwrap();
+    recover_interrupted_installs(&disk.0, &disk.1).unwrap();
     check(&disk, steps > 0);
 }
 
@@ -199,7 +202,7 @@ fn torn_files_of_a_broken_transfer_are_gone_after_a_restart() {
     engine.files().append("received-1-9", "0000.sst", b"half of it").unwrap();
     let disk: Disk = (Arc::new(engine.after_crash(0)), Arc::new(log.after_crash(0)));
     assert_eq!(disk.0.files().folders().unwrap().len(), 2);
-    recover(&disk.0, &disk.1).unwrap();
+    recover_interrupted_installs(&disk.0, &disk.1).unwrap();
     check(&disk, false);
 }
 

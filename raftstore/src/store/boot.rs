@@ -102,13 +102,13 @@ pub(super) fn load_replicas(
 ) -> Result<(Vec<Replica>, BTreeMap<RegionId, Tombstone>), BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
-    for_each_record(&*snapshot, keys::region_keys(), |_, value| {
+    for_each_meta_record(&*snapshot, keys::region_keys(), |_, value| {
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
 
     let mut tombstones = BTreeMap::new();
-    for_each_record(&*snapshot, keys::tombstone_keys(), |key, value| {
+    for_each_meta_record(&*snapshot, keys::tombstone_keys(), |key, value| {
         tombstones.insert(keys::region_of_key(key)?, keys::decode_tombstone(value)?);
         Ok(())
     })?;
@@ -118,7 +118,7 @@ pub(super) fn load_replicas(
         regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
     destroy_removed_replicas(engine, &removed_regions, &mut tombstones)?;
     check_no_overlap(&regions)?;
-    repair_logs(&**log, &*snapshot, &regions, &tombstones)?;
+    repair_logs_after_crash(&**log, &*snapshot, &regions, &tombstones)?;
 
     let cache_bytes = cache_bytes_per_replica(regions.len());
     let replicas =
@@ -139,7 +139,7 @@ fn check_no_overlap(regions: &[Region]) -> Result<(), BootError> {
 }
 
 /// Calls `visit` with the key and value of each `meta` record in `first..end`. A bad record counts as corruption.
-pub(super) fn for_each_record(
+pub(super) fn for_each_meta_record(
     snapshot: &dyn Snapshot,
     (first, end): (Bytes, Bytes),
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), BadRecord>,
@@ -180,7 +180,7 @@ fn destroy_removed_replicas(
 
 /// Repairs logs after a crash between a state write and its log write: creates the log of a newly split region, and
 /// deletes the log of a destroyed replica.
-fn repair_logs(
+fn repair_logs_after_crash(
     log: &dyn LogEngine,
     snapshot: &dyn Snapshot,
     regions: &[Region],
@@ -191,7 +191,7 @@ fn repair_logs(
     let votes = log.hard_states_without_log()?;
     for region in regions {
         let lacks_log = log.load(region.id)?.is_none();
-        if lacks_log && apply_state(snapshot, region.id)?.is_some_and(|state| state.applied == INITIAL) {
+        if lacks_log && read_apply_state(snapshot, region.id)?.is_some_and(|state| state.applied == INITIAL) {
             info!(region = region.id.0, "a region that was split off gets its log");
             batch.regions.push((region.id, initial_log_write(votes.get(&region.id))));
         }
@@ -211,7 +211,7 @@ fn repair_logs(
     Ok(())
 }
 
-pub(super) fn apply_state(snapshot: &dyn Snapshot, region: RegionId) -> Result<Option<ApplyState>, EngineError> {
+pub(super) fn read_apply_state(snapshot: &dyn Snapshot, region: RegionId) -> Result<Option<ApplyState>, EngineError> {
     let value = snapshot.get(Cf::Meta, &keys::apply_key(region))?;
     value.map(|v| keys::decode_apply(&v)).transpose().map_err(|e| EngineError::Corrupt(e.to_string()))
 }
@@ -227,9 +227,9 @@ fn load_replica(
     let damaged = |reason: String| BootError::Damaged { region: region.id, why: reason };
     let peer =
         region.peer_on(config.store).ok_or_else(|| damaged(format!("store {} has no peer in it", config.store.0)))?;
-    let apply = apply_state(snapshot, region.id)?.ok_or_else(|| damaged("it has no apply state".into()))?;
+    let apply = read_apply_state(snapshot, region.id)?.ok_or_else(|| damaged("it has no apply state".into()))?;
     let log_state = log.load(region.id)?.ok_or_else(|| damaged("it has no log".into()))?;
-    let commit = check_log(&log_state, &apply).map_err(damaged)?;
+    let commit = check_log_against_apply_state(&log_state, &apply).map_err(damaged)?;
 
     info!(
         region = region.id.0,
@@ -246,14 +246,14 @@ fn load_replica(
     let mut replica = Replica::new(config.clone(), region.clone(), peer, storage, apply.applied)
         .map_err(|e| damaged(e.to_string()))?;
     if let Some(merges) = snapshot.get(Cf::Meta, &keys::merges_key(region.id))? {
-        replica.restore_merges(keys::decode_merges(&merges).map_err(|e| damaged(e.to_string()))?);
+        replica.restore_merge_state(keys::decode_merges(&merges).map_err(|e| damaged(e.to_string()))?);
     }
     Ok(replica)
 }
 
 /// Checks that the Raft log is consistent with the applied index, because raft-rs would panic otherwise. Returns the
 /// commit index to start raft-rs with.
-pub(super) fn check_log(log: &LogState, apply: &ApplyState) -> Result<LogIndex, String> {
+pub(super) fn check_log_against_apply_state(log: &LogState, apply: &ApplyState) -> Result<LogIndex, String> {
     let commit = apply.commit.0.max(log.hard_state.commit);
     if apply.applied.index < log.truncated.index {
         return Err(format!(

@@ -23,7 +23,7 @@ const MAX_DEFERRED_BYTES: usize = 64 << 10;
 
 /// The unsent messages for one store.
 #[derive(Default)]
-struct StoreQueue {
+struct StoreMessageQueue {
     messages: Vec<RaftMessage>,
     bytes: usize,
     /// The time until which appends are delayed for a follower that the quorum does not need.
@@ -34,29 +34,29 @@ struct StoreQueue {
 #[derive(Default)]
 pub(super) struct DeferredAppends {
     /// The followers' stores, ordered by how recently a commit needed their acknowledgement, the most recent first.
-    order: Vec<StoreId>,
-    queues: BTreeMap<StoreId, StoreQueue>,
+    stores_by_quorum_recency: Vec<StoreId>,
+    queues_by_store: BTreeMap<StoreId, StoreMessageQueue>,
 }
 
 impl DeferredAppends {
     /// Ranks `store` first, because a quorum needed its acknowledgement.
-    pub(super) fn rank_first(&mut self, store: StoreId) {
-        if self.order.first() != Some(&store) {
-            self.order.retain(|queued_store| *queued_store != store);
-            self.order.insert(0, store);
+    pub(super) fn mark_needed_for_quorum(&mut self, store: StoreId) {
+        if self.stores_by_quorum_recency.first() != Some(&store) {
+            self.stores_by_quorum_recency.retain(|queued_store| *queued_store != store);
+            self.stores_by_quorum_recency.insert(0, store);
         }
     }
 
     /// Returns the rank of a follower's store, which decides whose appends are delayed. Rank 0 is the store whose
     /// acknowledgement most recently helped to commit an entry. A store that never did ranks last.
-    pub(super) fn rank(&self, store: StoreId) -> usize {
-        self.order.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
+    pub(super) fn quorum_rank(&self, store: StoreId) -> usize {
+        self.stores_by_quorum_recency.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
     }
 
     /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's
     /// whole queue becomes due at once.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
-        let queue = self.queues.entry(store).or_default();
+        let queue = self.queues_by_store.entry(store).or_default();
         queue.bytes += message.message.len();
         queue.messages.push(message);
         if !may_wait || queue.bytes > MAX_DEFERRED_BYTES {
@@ -64,16 +64,16 @@ impl DeferredAppends {
         }
     }
 
-    /// Makes the messages for `store` due at once, with those that are queued before the next `take_due`.
-    pub(super) fn end_pause(&mut self, store: StoreId) {
-        self.queues.entry(store).or_default().deferred_until = None;
+    /// Makes the messages for `store` due at once, with those that are queued before the next `take_due_messages`.
+    pub(super) fn make_due_now(&mut self, store: StoreId) {
+        self.queues_by_store.entry(store).or_default().deferred_until = None;
     }
 
     /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new
     /// `pause`, during which appends that can wait are batched.
-    pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
+    pub(super) fn take_due_messages(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
         let mut due_messages = BTreeMap::new();
-        for (store, queue) in &mut self.queues {
+        for (store, queue) in &mut self.queues_by_store {
             if !queue.messages.is_empty() && queue.deferred_until.is_none_or(|end| end <= now) {
                 due_messages.insert(*store, std::mem::take(&mut queue.messages));
                 queue.bytes = 0;
@@ -84,7 +84,11 @@ impl DeferredAppends {
     }
 
     /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
-    pub(super) fn next_due(&self) -> Option<Instant> {
-        self.queues.values().filter(|queue| !queue.messages.is_empty()).filter_map(|queue| queue.deferred_until).min()
+    pub(super) fn next_send_deadline(&self) -> Option<Instant> {
+        self.queues_by_store
+            .values()
+            .filter(|queue| !queue.messages.is_empty())
+            .filter_map(|queue| queue.deferred_until)
+            .min()
     }
 }

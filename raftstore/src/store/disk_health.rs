@@ -29,7 +29,7 @@ use crate::{clock::Instant, region::membership};
 const FLUSH_RESERVE_DIVISOR: u64 = 4;
 /// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
 /// threshold. This hysteresis keeps leaders from moving back and forth.
-const HYSTERESIS_DIVISOR: u64 = 8;
+const DISK_SPACE_HYSTERESIS_DIVISOR: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const LEADER_TRANSFER_BACKOFF_MS: u64 = 20;
 /// The maximum number of leader transfers that a store with a full or hanging disk starts per tick. It may lead
@@ -37,8 +37,9 @@ const LEADER_TRANSFER_BACKOFF_MS: u64 = 20;
 const MAX_LEADER_TRANSFERS_PER_TICK: usize = 100;
 
 /// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
-fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
-    let threshold = |limit: u64, was_below: bool| if was_below { limit + reserve / HYSTERESIS_DIVISOR } else { limit };
+fn disk_space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
+    let threshold =
+        |limit: u64, was_below: bool| if was_below { limit + reserve / DISK_SPACE_HYSTERESIS_DIVISOR } else { limit };
     if free < threshold(reserve / FLUSH_RESERVE_DIVISOR, before == DiskRoom::None) {
         DiskRoom::None
     } else if free < threshold(reserve, before != DiskRoom::Enough) {
@@ -52,7 +53,7 @@ impl StoreCore {
     /// Updates the disk space level from a new measurement of the free bytes.
     pub(super) fn update_disk_space(&mut self, free: u64) {
         let reserve = self.config.disk_reserve;
-        let room = space_level(self.disk_space, free, reserve);
+        let room = disk_space_level(self.disk_space, free, reserve);
         if room == self.disk_space {
             return;
         }
@@ -77,7 +78,7 @@ impl StoreCore {
     /// half of the region's voters are short of space. It is `ServerBusy` if only this leader is full, because the
     /// leadership is about to move to another store.
     pub(super) fn disk_full_error(&self, region: RegionId) -> Option<RegionError> {
-        if self.disk_space == DiskRoom::Enough && self.liveness.all_have_disk_space() {
+        if self.disk_space == DiskRoom::Enough && self.store_liveness.all_have_disk_space() {
             return None;
         }
 
@@ -102,29 +103,33 @@ impl StoreCore {
     }
 
     fn disk_space_of(&self, store: StoreId) -> DiskRoom {
-        if store == self.config.store { self.disk_space } else { self.liveness.disk_space_of(store) }
+        if store == self.config.store { self.disk_space } else { self.store_liveness.disk_space_of(store) }
     }
 
     /// Returns whether this store is fit to lead regions: it reaches PD, and its disk has space and no damage, and does
     /// not hang. A hang is a Raft log sync that has been pending for an election timeout.
-    pub(super) fn may_lead(&self, now: Instant) -> bool {
-        let sync_wait = self.writes.oldest_sync_start().map_or(Duration::ZERO, |since| now.since(since));
-        self.leadership_refusal(self.config.store).is_none() && sync_wait < self.config.election_timeout()
+    pub(super) fn is_fit_to_lead(&self, now: Instant) -> bool {
+        let sync_wait =
+            self.in_flight_log_writes.oldest_sync_started_at().map_or(Duration::ZERO, |since| now.since(since));
+        self.leadership_refusal_reason(self.config.store).is_none() && sync_wait < self.config.election_timeout()
     }
 
     /// Returns why a store takes no leadership, if that is so.
-    pub(super) fn leadership_refusal(&self, store: StoreId) -> Option<String> {
-        if let Some(defect) = self.disk_defect(store) {
+    pub(super) fn leadership_refusal_reason(&self, store: StoreId) -> Option<String> {
+        if let Some(defect) = self.disk_unfit_reason(store) {
             return Some(format!("the disk of {store} {defect}: it takes no leadership"));
         }
-        let lacks_pd =
-            if store == self.config.store { self.liveness.lacks_pd } else { self.liveness.reports_lacking_pd(store) };
+        let lacks_pd = if store == self.config.store {
+            self.store_liveness.is_pd_unreachable
+        } else {
+            self.store_liveness.reports_pd_unreachable(store)
+        };
         lacks_pd.then(|| format!("{store} cannot reach PD: it takes no leadership"))
     }
 
     /// Returns what keeps a store's disk from serving a leader, if anything.
-    pub(super) fn disk_defect(&self, store: StoreId) -> Option<&'static str> {
-        if self.liveness.is_damaged(store) {
+    pub(super) fn disk_unfit_reason(&self, store: StoreId) -> Option<&'static str> {
+        if self.store_liveness.is_damaged(store) {
             return Some("has a damaged file");
         }
         (self.disk_space_of(store) != DiskRoom::Enough).then_some("is below its reserve")
@@ -138,11 +143,11 @@ impl StoreCore {
         let own_store = self.config.store;
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
         let mut candidates =
-            Vec::from_iter(voters.filter(|store| *store != own_store && self.liveness.is_store_alive(*store)));
+            Vec::from_iter(voters.filter(|store| *store != own_store && self.store_liveness.is_store_alive(*store)));
         // Healthy stores come first. Among equals, the order starts after this store's id and wraps around.
-        candidates.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
+        candidates.sort_by_key(|store| (self.disk_unfit_reason(*store).is_some(), *store < own_store, *store));
 
-        let Some(replica) = self.touch_replica(region) else { return };
+        let Some(replica) = self.replica_mut_marking_dirty(region) else { return };
         for candidate in candidates {
             if replica.resign_leadership(now, |store| store == candidate) {
                 break;
@@ -152,12 +157,13 @@ impl StoreCore {
 
     /// Transfers this store's leaders to healthy stores if it is not fit to lead. Call it every tick.
     pub(super) fn evict_leaders_if_unfit(&mut self, now: Instant) {
-        if self.may_lead(now) {
+        if self.is_fit_to_lead(now) {
             return;
         }
 
-        let fit_stores =
-            Vec::from_iter(self.liveness.live_stores().filter(|store| self.leadership_refusal(*store).is_none()));
+        let fit_stores = Vec::from_iter(
+            self.store_liveness.live_stores().filter(|store| self.leadership_refusal_reason(*store).is_none()),
+        );
         let is_fit = |store| fit_stores.contains(&store);
 
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
@@ -183,7 +189,7 @@ mod tests {
         let free_bytes = [600, 500, 540, 580, 500, 120, 180, 200, 500, 600];
         let mut room = DiskRoom::Enough;
         let levels = free_bytes.map(|free| {
-            room = space_level(room, free, 512);
+            room = disk_space_level(room, free, 512);
             room as i32
         });
         assert_eq!(levels, [0, 1, 1, 0, 1, 2, 2, 1, 1, 0]);

@@ -37,14 +37,14 @@ use crate::{
         Replica,
         log_storage::{LogStorage, cache_bytes_per_replica},
         membership, message,
-        outbox::{Outbox, Removal},
+        outbox::{Outbox, ReplicaRemoval},
         snapshot::ReplicaToDestroy,
     },
 };
 
 /// The maximum number of buffered vote requests for regions whose split is not applied on this store yet. Further
 /// requests are dropped, and their candidates send them again.
-const MAX_PENDING_VOTES: usize = 1024;
+const MAX_BUFFERED_VOTE_REQUESTS: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
@@ -60,19 +60,19 @@ pub(super) struct AbsentReplicas {
     /// durable.
     pub(super) syncing_merge_sources: Vec<RegionId>,
     /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
-    votes: BTreeMap<RegionId, HardState>,
+    uninitialised_hard_states: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
-    pending_votes: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
+    buffered_vote_requests: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
 impl AbsentReplicas {
     pub(super) fn new(tombstones: BTreeMap<RegionId, Tombstone>, votes: BTreeMap<RegionId, HardState>) -> Self {
-        AbsentReplicas { tombstones, votes, ..AbsentReplicas::default() }
+        AbsentReplicas { tombstones, uninitialised_hard_states: votes, ..AbsentReplicas::default() }
     }
 
     /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
     pub(super) fn tick(&mut self) {
-        self.pending_votes.retain(|_, (ticks, _)| {
+        self.buffered_vote_requests.retain(|_, (ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
@@ -80,14 +80,16 @@ impl AbsentReplicas {
 
     /// Buffers a vote request for a region that does not exist here yet, replacing the sender's earlier one. It expires
     /// after `ticks`, by which time the candidate asks again.
-    fn buffer_vote(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
-        if self.pending_votes.len() < MAX_PENDING_VOTES || self.pending_votes.contains_key(&(region, from)) {
-            self.pending_votes.insert((region, from), (ticks, envelope));
+    fn buffer_vote_request(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
+        if self.buffered_vote_requests.len() < MAX_BUFFERED_VOTE_REQUESTS
+            || self.buffered_vote_requests.contains_key(&(region, from))
+        {
+            self.buffered_vote_requests.insert((region, from), (ticks, envelope));
         }
     }
 
-    fn take_pending_votes(&mut self, region: RegionId) -> Vec<wire::RaftMessage> {
-        let of_region = self.pending_votes.extract_if((region, 0)..=(region, u64::MAX), |_, _| true);
+    fn take_buffered_vote_requests(&mut self, region: RegionId) -> Vec<wire::RaftMessage> {
+        let of_region = self.buffered_vote_requests.extract_if((region, 0)..=(region, u64::MAX), |_, _| true);
         of_region.map(|(_, (_, envelope))| envelope).collect()
     }
 }
@@ -113,7 +115,7 @@ impl StoreCore {
 
         let region = RegionId(envelope.region_id);
         // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
-        envelope.sleeps &= envelope.from.is_some_and(|from| self.liveness.is_store_alive(StoreId(from.store_id)));
+        envelope.sleeps &= envelope.from.is_some_and(|from| self.store_liveness.is_store_alive(StoreId(from.store_id)));
         let to = envelope.to.and_then(|peer| Peer::try_from(peer).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
             return self.on_message_without_replica(now, region, to, envelope, out);
@@ -132,7 +134,7 @@ impl StoreCore {
         };
         if is_newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";
-            return out.pending_removals.push(Removal { region, epoch, reason, merged_into: None });
+            return out.pending_removals.push(ReplicaRemoval { region, epoch, reason, merged_into: None });
         }
 
         // `gone` is a removal notice. Any other message goes to Raft, unless its sender is a removed peer that only
@@ -146,7 +148,7 @@ impl StoreCore {
                 replica.on_removal_notice(removed_from, out);
             }
         } else if !replica.notify_stale_peer(&envelope, out) {
-            replica.receive(now, &envelope, out);
+            replica.receive_raft_message(now, &envelope, out);
         }
     }
 
@@ -162,7 +164,7 @@ impl StoreCore {
         let Some(to) = to.filter(|to| to.store == self.config.store) else { return };
         let Some(from) = envelope.from.and_then(|peer| Peer::try_from(peer).ok()) else { return };
         // If the region was merged away, the sender may have missed that, and is told.
-        self.notify_merged_peer(region, from, &envelope, out);
+        self.notify_peer_of_merge(region, from, &envelope, out);
 
         // A delayed message must not recreate a destroyed replica. It is dropped if the region was merged away, if it
         // is addressed to the destroyed peer, or if its epoch predates that peer's removal.
@@ -170,8 +172,8 @@ impl StoreCore {
         let rules_out = |tombstone: &Tombstone| {
             tombstone.merged.is_some() || to.id == tombstone.peer || epoch.conf_ver < tombstone.epoch.conf_ver
         };
-        if self.absent.regions_being_destroyed.contains_key(&region)
-            || self.absent.tombstones.get(&region).is_some_and(rules_out)
+        if self.absent_replicas.regions_being_destroyed.contains_key(&region)
+            || self.absent_replicas.tombstones.get(&region).is_some_and(rules_out)
         {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
@@ -179,50 +181,52 @@ impl StoreCore {
         // Only a leader's or a candidate's message creates a replica.
         let Ok(message) = message::decode(&envelope) else { return };
         let kind = message.get_msg_type();
-        let asks_for_vote = message::asks_for_vote(kind);
+        let asks_for_vote = message::is_vote_request(kind);
         if !asks_for_vote && !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
 
         // A local replica that overlaps the range may be about to create this region by a split.
         let is_range_free =
-            envelope.range.clone().is_some_and(|range| self.find_overlapping(&range.into(), &[]).is_none());
+            envelope.range.clone().is_some_and(|range| self.find_overlapping_region(&range.into(), &[]).is_none());
         if !is_range_free {
             if asks_for_vote {
-                self.absent.buffer_vote(region, message.from, self.config.election_ticks, envelope);
+                self.absent_replicas.buffer_vote_request(region, message.from, self.config.election_ticks, envelope);
             }
             return debug!(region = region.0, "a new replica has to wait for room");
         }
 
         info!(store = self.config.store.0, region = region.0, peer = to.id.0, "a replica without data begins");
-        self.create_uninitialised(region, to, from);
+        self.create_uninitialised_replica(region, to, from);
         if let Some(replica) = self.replicas.get_mut(&region) {
-            replica.receive(now, &envelope, out);
+            replica.receive_raft_message(now, &envelope, out);
         }
     }
 
     /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `ignored`.
     /// Replicas that are still being deleted count too, and so do the ranges of snapshots that are being installed.
-    pub(super) fn find_overlapping(&self, range: &proto::KeyRange, ignored: &[RegionId]) -> Option<RegionId> {
+    pub(super) fn find_overlapping_region(&self, range: &proto::KeyRange, ignored: &[RegionId]) -> Option<RegionId> {
         let regions = self.replicas.values().map(|replica| &**replica.region());
         let installing = self.replicas.values().filter_map(Replica::installing_region);
         let live_regions = regions.chain(installing).filter(|region| !ignored.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
         live_regions
-            .chain(self.absent.regions_being_destroyed.values().map(|region| &**region))
+            .chain(self.absent_replicas.regions_being_destroyed.values().map(|region| &**region))
             .find(overlaps)
             .map(|region| region.id)
     }
 
     /// Creates the local peer `to` without data, log or membership. It gets them from its first Raft snapshot.
-    fn create_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
+    fn create_uninitialised_replica(&mut self, region: RegionId, to: Peer, from: Peer) {
         // A vote from before a restart is kept, so that the peer cannot vote twice in one term.
-        let state =
-            LogState { hard_state: self.absent.votes.remove(&region).unwrap_or_default(), ..LogState::default() };
+        let state = LogState {
+            hard_state: self.absent_replicas.uninitialised_hard_states.remove(&region).unwrap_or_default(),
+            ..LogState::default()
+        };
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
         let no_members = ConfState::default();
-        let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), no_members, cache_bytes);
-        let replica = Replica::uninitialised(self.config.clone(), region, to, from, storage);
+        let storage = LogStorage::new(region, self.log_engine.clone(), state, LogIndex(0), no_members, cache_bytes);
+        let replica = Replica::new_uninitialised(self.config.clone(), region, to, from, storage);
         self.replicas.insert(region, replica.expect("no membership at all is one for Raft"));
         self.dirty_regions.insert(region);
     }
@@ -256,21 +260,25 @@ impl StoreCore {
     fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, leads_parent: bool, out: &mut Outbox) {
         let id = region.id;
         // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
-        if self.absent.regions_being_destroyed.contains_key(&id) {
+        if self.absent_replicas.regions_being_destroyed.contains_key(&id) {
             return;
         }
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
 
         // An uninitialised replica may have come first, if the region's range has moved since this split.
-        let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));
+        let vote = self
+            .replicas
+            .get(&id)
+            .map(Replica::hard_state)
+            .or_else(|| self.absent_replicas.uninitialised_hard_states.remove(&id));
         let vote = vote.filter(|vote| vote.term > INITIAL.term.0);
-        self.writes.drop_messages_of(id);
+        self.in_flight_log_writes.drop_region_messages(id);
         out.reset_log(id, initial_log_write(vote.as_ref()));
 
-        let log = LogState { hard_state: first_hard_state(None), truncated: INITIAL, last: INITIAL };
+        let log = LogState { hard_state: initial_hard_state(None), truncated: INITIAL, last: INITIAL };
         let conf_state = membership::conf_state(&region);
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
-        let storage = LogStorage::new(id, self.log.clone(), log, INITIAL.index, conf_state, cache_bytes);
+        let storage = LogStorage::new(id, self.log_engine.clone(), log, INITIAL.index, conf_state, cache_bytes);
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
         if let Some(vote) = &vote {
@@ -278,8 +286,8 @@ impl StoreCore {
         }
 
         // Other stores may have applied the split sooner, and already asked for this replica's vote.
-        for envelope in self.absent.take_pending_votes(id) {
-            replica.receive(now, &envelope, out);
+        for envelope in self.absent_replicas.take_buffered_vote_requests(id) {
+            replica.receive_raft_message(now, &envelope, out);
         }
         // This campaign overrides leases, so it is safe only in a region that has had no election.
         if leads_parent && vote.is_none() {
@@ -296,11 +304,11 @@ impl StoreCore {
         for removal in std::mem::take(&mut out.pending_removals) {
             // A running installation cannot be stopped, and would write the replica's state again after its deletion.
             if self.replicas.get(&removal.region).is_some_and(Replica::is_installing_snapshot) {
-                self.snapshots.defer(removal);
+                self.snapshots.defer_replica_removal(removal);
                 continue;
             }
 
-            let Removal { region, epoch, reason, merged_into: merged } = removal;
+            let ReplicaRemoval { region, epoch, reason, merged_into: merged } = removal;
             let Some(mut replica) = self.replicas.remove(&region) else { continue };
             let peer = replica.peer();
             info!(store = self.config.store.0, region = region.0, peer = peer.id.0, reason, "a replica is destroyed");
@@ -315,9 +323,9 @@ impl StoreCore {
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
             // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
             // after the apply tasks that are already queued.
-            self.writes.drop_messages_of(region);
-            self.absent.regions_being_destroyed.insert(region, replica.region().clone());
-            self.absent.tombstones.insert(region, tombstone);
+            self.in_flight_log_writes.drop_region_messages(region);
+            self.absent_replicas.regions_being_destroyed.insert(region, replica.region().clone());
+            self.absent_replicas.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
             out.apply_tasks.push(ApplyTask { region: replica.region().clone(), work });
             let merge_target = None;
@@ -326,14 +334,14 @@ impl StoreCore {
     }
 
     /// Deletes a destroyed replica's log, now that its tombstone is durable.
-    pub(super) fn on_destroyed(&mut self, region: RegionId, out: &mut Outbox) {
-        self.absent.regions_being_destroyed.remove(&region);
+    pub(super) fn on_replica_destroyed(&mut self, region: RegionId, out: &mut Outbox) {
+        self.absent_replicas.regions_being_destroyed.remove(&region);
         out.reset_log(region, RegionLog { removed: true, ..RegionLog::default() });
     }
 }
 
 /// Returns a new region's hard state. It keeps the term and `vote` of an earlier, uninitialised replica.
-fn first_hard_state(vote: Option<&HardState>) -> HardState {
+fn initial_hard_state(vote: Option<&HardState>) -> HardState {
     let (term, vote) = match vote {
         Some(earlier) if earlier.term > INITIAL.term.0 => (earlier.term, earlier.vote),
         _ => (INITIAL.term.0, 0),
@@ -344,6 +352,6 @@ fn first_hard_state(vote: Option<&HardState>) -> HardState {
 /// Returns the log write that creates a new region's empty log, replacing any earlier log of that region. `vote` is the
 /// hard state of an earlier, uninitialised replica.
 pub(super) fn initial_log_write(vote: Option<&HardState>) -> RegionLog {
-    let hard_state = Some(first_hard_state(vote));
+    let hard_state = Some(initial_hard_state(vote));
     RegionLog { hard_state, truncated: Some(INITIAL), removed: true, ..RegionLog::default() }
 }

@@ -21,54 +21,54 @@ use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 /// What another store has reported in its store-level heartbeats.
 struct RemoteStore {
     boot_id: u64,
-    last_heartbeat: Instant,
-    unresponsive: bool,
+    last_heartbeat_at: Instant,
+    is_unresponsive: bool,
     disk_space: DiskRoom,
-    lacks_pd: bool,
+    is_pd_unreachable: bool,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
 pub(super) struct StoreLiveness {
     remote_stores: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
-    full_stores: Arc<BTreeSet<StoreId>>,
+    disk_full_stores: Arc<BTreeSet<StoreId>>,
     /// The stores that have damaged files, this one included.
     damaged_stores: BTreeSet<StoreId>,
-    ticks: u32,
+    tick_count: u32,
     /// When the last log sync completed.
-    last_sync_at: Instant,
+    last_log_sync_at: Instant,
     /// The stores that share a region with this one; recomputed once per election timeout.
     heartbeat_targets: BTreeSet<StoreId>,
     /// Whether this store cannot reach PD although its peers can.
-    pub(super) lacks_pd: bool,
+    pub(super) is_pd_unreachable: bool,
 }
 
 impl StoreLiveness {
     pub(super) fn new(now: Instant) -> Self {
         StoreLiveness {
             remote_stores: BTreeMap::new(),
-            full_stores: Arc::default(),
+            disk_full_stores: Arc::default(),
             damaged_stores: BTreeSet::new(),
-            ticks: 0,
-            last_sync_at: now,
+            tick_count: 0,
+            last_log_sync_at: now,
             heartbeat_targets: BTreeSet::new(),
-            lacks_pd: false,
+            is_pd_unreachable: false,
         }
     }
 
     /// Records a completed log sync.
     pub(super) fn on_log_synced(&mut self, now: Instant) {
-        self.last_sync_at = now;
+        self.last_log_sync_at = now;
     }
 
     /// Returns whether an idle log should be synced just to check that the disk still responds.
     pub(super) fn is_disk_probe_due(&self, now: Instant, election_timeout: Duration) -> bool {
-        now.since(self.last_sync_at) >= election_timeout / 2
+        now.since(self.last_log_sync_at) >= election_timeout / 2
     }
 
     /// Returns whether store-level heartbeats are arriving from the store.
     pub(super) fn is_store_alive(&self, store: StoreId) -> bool {
-        self.remote_stores.get(&store).is_some_and(|remote| !remote.unresponsive)
+        self.remote_stores.get(&store).is_some_and(|remote| !remote.is_unresponsive)
     }
 
     /// Returns how much free disk space another store last reported; `Enough` if it has not reported yet.
@@ -78,22 +78,22 @@ impl StoreLiveness {
 
     /// Returns the stores from which store-level heartbeats are arriving.
     pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
-        self.remote_stores.iter().filter(|(_, remote)| !remote.unresponsive).map(|(store, _)| *store)
+        self.remote_stores.iter().filter(|(_, remote)| !remote.is_unresponsive).map(|(store, _)| *store)
     }
 
     /// Returns whether another store has last reported that it cannot reach PD.
-    pub(super) fn reports_lacking_pd(&self, store: StoreId) -> bool {
-        self.remote_stores.get(&store).is_some_and(|remote| remote.lacks_pd)
+    pub(super) fn reports_pd_unreachable(&self, store: StoreId) -> bool {
+        self.remote_stores.get(&store).is_some_and(|remote| remote.is_pd_unreachable)
     }
 
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
     pub(super) fn all_have_disk_space(&self) -> bool {
-        self.full_stores.is_empty()
+        self.disk_full_stores.is_empty()
     }
 
     /// Returns the other stores whose free disk space is below their reserve.
-    pub(super) fn full_stores(&self) -> Arc<BTreeSet<StoreId>> {
-        Arc::clone(&self.full_stores)
+    pub(super) fn disk_full_stores(&self) -> Arc<BTreeSet<StoreId>> {
+        Arc::clone(&self.disk_full_stores)
     }
 
     /// Returns whether a store is known to have damaged files.
@@ -116,18 +116,18 @@ impl StoreLiveness {
         let room = beat.room();
         let remote = RemoteStore {
             boot_id: beat.boot_id,
-            last_heartbeat: now,
-            unresponsive: false,
+            last_heartbeat_at: now,
+            is_unresponsive: false,
             disk_space: room,
-            lacks_pd: beat.lacks_pd,
+            is_pd_unreachable: beat.lacks_pd,
         };
         let before = self.remote_stores.insert(store, remote);
         self.set_damaged(store, beat.damaged);
 
         // The set is shared, so copy it only for a change.
         let is_full = room != DiskRoom::Enough;
-        if is_full != self.full_stores.contains(&store) {
-            let full_stores = Arc::make_mut(&mut self.full_stores);
+        if is_full != self.disk_full_stores.contains(&store) {
+            let full_stores = Arc::make_mut(&mut self.disk_full_stores);
             if is_full {
                 full_stores.insert(store);
             } else {
@@ -142,8 +142,8 @@ impl StoreLiveness {
     fn detect_unresponsive(&mut self, now: Instant, election_timeout: Duration) -> Vec<StoreId> {
         let mut silent_stores = Vec::new();
         for (store, remote) in &mut self.remote_stores {
-            if !remote.unresponsive && now.since(remote.last_heartbeat) >= election_timeout {
-                remote.unresponsive = true;
+            if !remote.is_unresponsive && now.since(remote.last_heartbeat_at) >= election_timeout {
+                remote.is_unresponsive = true;
                 silent_stores.push(*store);
             }
         }
@@ -153,26 +153,27 @@ impl StoreLiveness {
 
 impl StoreCore {
     /// Detects silent stores and sends this store's own heartbeats. Call it every tick.
-    pub(super) fn tick_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
+    pub(super) fn tick_store_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
         let election_timeout = self.config.election_timeout();
-        for store in self.liveness.detect_unresponsive(now, election_timeout) {
+        for store in self.store_liveness.detect_unresponsive(now, election_timeout) {
             self.on_store_lost(now, store);
         }
 
         // A store whose log does not sync falls silent, so that the followers of its hibernating leaders wake up.
-        self.liveness.ticks += 1;
-        let is_due = self.liveness.ticks.is_multiple_of(self.config.heartbeat_ticks);
-        let is_log_stalled = now.since(self.liveness.last_sync_at) >= election_timeout;
+        self.store_liveness.tick_count += 1;
+        let is_due = self.store_liveness.tick_count.is_multiple_of(self.config.heartbeat_ticks);
+        let is_log_stalled = now.since(self.store_liveness.last_log_sync_at) >= election_timeout;
         if !is_due || is_log_stalled {
             return;
         }
 
         // Finding the stores that share a region with this one visits all replicas, so the set is cached.
-        if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.heartbeat_targets.is_empty()
+        if self.store_liveness.tick_count.is_multiple_of(self.config.election_ticks)
+            || self.store_liveness.heartbeat_targets.is_empty()
         {
             let own_store = self.config.store;
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
-            self.liveness.heartbeat_targets =
+            self.store_liveness.heartbeat_targets =
                 peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
         }
 
@@ -180,27 +181,27 @@ impl StoreCore {
             store_id: self.config.store.0,
             boot_id: self.config.boot_id,
             room: self.disk_space as i32,
-            lacks_pd: self.liveness.lacks_pd,
-            damaged: self.liveness.is_damaged(self.config.store),
+            lacks_pd: self.store_liveness.is_pd_unreachable,
+            damaged: self.store_liveness.is_damaged(self.config.store),
         };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
-        out.messages.extend(self.liveness.heartbeat_targets.iter().map(|store| (*store, message.clone())));
+        out.messages.extend(self.store_liveness.heartbeat_targets.iter().map(|store| (*store, message.clone())));
     }
 
     /// Records whether this store cannot reach PD although its peers can.
-    pub(super) fn set_lacks_pd(&mut self, lacks_pd: bool) {
+    pub(super) fn set_pd_unreachable(&mut self, lacks_pd: bool) {
         let store = self.config.store.0;
         if lacks_pd {
             tracing::warn!(store, "PD answers other stores but not this one: they lead in its place")
         } else {
             tracing::info!(store, "the store may lead again")
         }
-        self.liveness.lacks_pd = lacks_pd && !self.config.has_planted_bug(Planted::LeadWithoutPd);
+        self.store_liveness.is_pd_unreachable = lacks_pd && !self.config.has_planted_bug(Planted::LeadWithoutPd);
     }
 
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
     pub(super) fn on_store_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) {
-        if self.liveness.on_heartbeat(now, beat) {
+        if self.store_liveness.on_heartbeat(now, beat) {
             self.on_store_lost(now, StoreId(beat.store_id));
         }
     }
@@ -212,7 +213,7 @@ impl StoreCore {
             return;
         }
         for (region, replica) in &mut self.replicas {
-            if replica.on_store_lost(now, store, |store| self.liveness.is_store_alive(store)) {
+            if replica.on_store_lost(now, store, |store| self.store_liveness.is_store_alive(store)) {
                 self.dirty_regions.insert(*region);
             }
         }

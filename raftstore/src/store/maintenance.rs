@@ -11,21 +11,26 @@ const MAX_UNSYNCED_APPLIED_ENTRIES: u64 = 32 << 10;
 
 /// The schedule of state engine syncs.
 #[derive(Debug)]
-pub(super) struct MaintenanceState {
+pub(super) struct EngineSyncSchedule {
     /// The interval between syncs, which keep the replay after a restart short and let the log be truncated.
-    interval: Duration,
+    sync_interval: Duration,
     last_sync_at: Instant,
     unsynced_entries: u64,
     /// While a state engine sync is running: each region's applied index when it began, which that sync makes durable.
-    running_sync: Option<BTreeMap<RegionId, LogIndex>>,
+    syncing_applied_indexes: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
-impl MaintenanceState {
+impl EngineSyncSchedule {
     pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        MaintenanceState { interval, last_sync_at: now, unsynced_entries: 0, running_sync: None }
+        EngineSyncSchedule {
+            sync_interval: interval,
+            last_sync_at: now,
+            unsynced_entries: 0,
+            syncing_applied_indexes: None,
+        }
     }
 
-    pub(super) fn count_applied(&mut self, entries: usize) {
+    pub(super) fn count_applied_entries(&mut self, entries: usize) {
         self.unsynced_entries += entries as u64;
     }
 
@@ -36,13 +41,13 @@ impl MaintenanceState {
         now: Instant,
         applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>,
     ) -> bool {
-        let is_overdue = self.unsynced_entries > 0 && now.since(self.last_sync_at) >= self.interval;
+        let is_overdue = self.unsynced_entries > 0 && now.since(self.last_sync_at) >= self.sync_interval;
         let is_due = self.unsynced_entries >= MAX_UNSYNCED_APPLIED_ENTRIES || is_overdue;
-        if self.running_sync.is_some() || !is_due {
+        if self.syncing_applied_indexes.is_some() || !is_due {
             return false;
         }
 
-        self.running_sync = Some(applied());
+        self.syncing_applied_indexes = Some(applied());
         self.last_sync_at = now;
         self.unsynced_entries = 0;
         true
@@ -50,6 +55,6 @@ impl MaintenanceState {
 
     /// Ends the running sync, and returns the applied indexes that are now durable.
     pub(super) fn finish_sync(&mut self) -> BTreeMap<RegionId, LogIndex> {
-        self.running_sync.take().unwrap_or_default()
+        self.syncing_applied_indexes.take().unwrap_or_default()
     }
 }

@@ -23,9 +23,9 @@ use crate::{
     log::RegionLog,
     region::{
         Replica,
-        merge::{CommitMergeWait, is_newer_epoch},
+        merge::{CommitMergePrecondition, is_newer_epoch},
         message,
-        outbox::{Outbox, Removal},
+        outbox::{Outbox, ReplicaRemoval},
         snapshot::ReplicaToDestroy,
     },
 };
@@ -41,7 +41,7 @@ impl StoreCore {
     pub(super) fn release_deferred_merges(&mut self, out: &mut Outbox) {
         for id in std::mem::take(&mut self.deferred_merges) {
             let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait()) else { continue };
-            if self.advance_merge_wait(wait)
+            if self.catch_up_merge_source(wait)
                 && let Some(target) = self.replicas.get_mut(&id)
             {
                 target.release_deferred_entries(out);
@@ -54,23 +54,23 @@ impl StoreCore {
 
     /// Returns whether a deferred CommitMerge entry may be applied now. If the source's replica lags, tells it that its
     /// PrepareMerge entry is committed, so that it can catch up without a leader.
-    fn advance_merge_wait(&mut self, wait: CommitMergeWait) -> bool {
+    fn catch_up_merge_source(&mut self, wait: CommitMergePrecondition) -> bool {
         let (source, prepare_position, epoch) = match wait {
-            CommitMergeWait::EarlierEntries => return false,
-            CommitMergeWait::Nothing => return true,
-            CommitMergeWait::Source(source, position, epoch) => (source, position, epoch),
+            CommitMergePrecondition::EarlierEntries => return false,
+            CommitMergePrecondition::Nothing => return true,
+            CommitMergePrecondition::Source(source, position, epoch) => (source, position, epoch),
         };
 
         let Some(replica) = self.replicas.get_mut(&source) else {
             // A missing source replica means corruption. Release the entry, so that the applier reports the error. It
             // would not notice while the apply thread has yet to delete the source's data.
-            return !self.absent.regions_being_destroyed.contains_key(&source);
+            return !self.absent_replicas.regions_being_destroyed.contains_key(&source);
         };
         if replica.is_ready_merge_source(prepare_position, epoch) {
             return true;
         }
 
-        if replica.commit_through(prepare_position) {
+        if replica.advance_commit_index_to(prepare_position) {
             self.dirty_regions.insert(source);
         }
         false
@@ -86,7 +86,7 @@ impl StoreCore {
         if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
-            self.absent.unsynced_merge_sources.push(source);
+            self.absent_replicas.unsynced_merge_sources.push(source);
         }
     }
 
@@ -108,16 +108,16 @@ impl StoreCore {
         // The tombstone names the target and its epoch version, so that peers that missed the merge can be told.
         let merged = replica.merged_into().unwrap_or((target.id, target.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
-        self.writes.drop_messages_of(source);
-        self.absent.tombstones.insert(source, tombstone);
+        self.in_flight_log_writes.drop_region_messages(source);
+        self.absent_replicas.tombstones.insert(source, tombstone);
         self.dirty_regions.remove(&source);
         out.removed_regions.push((source, Some(target.id)));
         Some(ReplicaToDestroy { region: replica.region().clone(), tombstone })
     }
 
     /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
-    pub(super) fn purge_merged_logs(&mut self, out: &mut Outbox) {
-        for source in std::mem::take(&mut self.absent.syncing_merge_sources) {
+    pub(super) fn purge_merge_source_logs(&mut self, out: &mut Outbox) {
+        for source in std::mem::take(&mut self.absent_replicas.syncing_merge_sources) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }
@@ -150,7 +150,7 @@ impl StoreCore {
     fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
         // A tombstone of the source that names this target proves that the merge has committed.
         let source = RegionId(request.source_id);
-        let source_merged_into = self.absent.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
+        let source_merged_into = self.absent_replicas.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
         let absorbed = source_merged_into.filter(|(into, _)| *into == target);
 
         // Once the target has left the epoch that the merge was prepared for, any of its replicas knows the outcome.
@@ -174,7 +174,7 @@ impl StoreCore {
             .replicas
             .get(&source)
             .and_then(|replica| Some((replica.region().clone(), replica.prepared_merge()?.clone())));
-        if let Some(replica) = self.touch_replica(target).filter(|replica| replica.peer().id == to.id)
+        if let Some(replica) = self.replica_mut_marking_dirty(target).filter(|replica| replica.peer().id == to.id)
             && replica.is_leader()
             && replica.region().epoch == prepared_epoch
         {
@@ -191,14 +191,16 @@ impl StoreCore {
                 && tombstone.merged.is_some()
                 && is_newer_epoch(tombstone.epoch, prepared_epoch)
         };
-        self.absent.tombstones.get(&target).is_some_and(is_proof)
+        self.absent_replicas.tombstones.get(&target).is_some_and(is_proof)
     }
 
     /// Tells the source's local peer `to` whether its merge was rejected or has committed (`absorbed`). After a commit
     /// the replica is removed, unless the local target still needs its data.
     fn on_merge_verdict(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
         let epoch = verdict.source_epoch.map(Epoch::from).unwrap_or_default();
-        let Some(replica) = self.touch_replica(source).filter(|replica| replica.peer().id == to.id) else { return };
+        let Some(replica) = self.replica_mut_marking_dirty(source).filter(|replica| replica.peer().id == to.id) else {
+            return;
+        };
         if !verdict.absorbed {
             return replica.on_merge_rejected(epoch);
         }
@@ -220,19 +222,24 @@ impl StoreCore {
         }
 
         let reason = "its region was merged into another one";
-        out.pending_removals.push(Removal { region: source, epoch, reason, merged_into: Some((target, version)) });
+        out.pending_removals.push(ReplicaRemoval {
+            region: source,
+            epoch,
+            reason,
+            merged_into: Some((target, version)),
+        });
     }
 
     /// Answers a peer that does not know yet that its region was merged away. If its message requests a vote or asks
     /// about its membership, it is told of the merge.
-    pub(super) fn notify_merged_peer(
+    pub(super) fn notify_peer_of_merge(
         &self,
         region: RegionId,
         from: Peer,
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
     ) {
-        let Some(tombstone) = self.absent.tombstones.get(&region) else { return };
+        let Some(tombstone) = self.absent_replicas.tombstones.get(&region) else { return };
         let Some((into, version)) = tombstone.merged else { return };
         let Some(own_peer) = envelope.to.and_then(|peer| Peer::try_from(peer).ok()) else { return };
 

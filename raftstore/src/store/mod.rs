@@ -57,7 +57,7 @@ use crate::{
 use deferred_append::DeferredAppends;
 use lifecycle::AbsentReplicas;
 use liveness::StoreLiveness;
-use maintenance::MaintenanceState;
+use maintenance::EngineSyncSchedule;
 use slow_score::SlowScore;
 use snapshots::StoreSnapshots;
 use writes::InFlightWrites;
@@ -66,19 +66,19 @@ use writes::InFlightWrites;
 pub struct StoreCore {
     config: Arc<StoreConfig>,
     _close_guard: CloseGuard,
-    log: Arc<dyn LogEngine>,
+    log_engine: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
     /// The replicas that may have output to collect after the current batch of events.
     dirty_regions: BTreeSet<RegionId>,
     /// The replicas that were not hibernating when last checked. A tick skips the hibernating ones, which may be
     /// thousands.
     awake_regions: BTreeSet<RegionId>,
-    absent: AbsentReplicas,
-    writes: InFlightWrites,
-    last_tick: Instant,
-    maintenance: MaintenanceState,
+    absent_replicas: AbsentReplicas,
+    in_flight_log_writes: InFlightWrites,
+    last_tick_at: Instant,
+    engine_sync_schedule: EngineSyncSchedule,
     snapshots: StoreSnapshots,
-    liveness: StoreLiveness,
+    store_liveness: StoreLiveness,
     deferred_appends: DeferredAppends,
     /// The level of free space on this store's disk.
     disk_space: DiskRoom,
@@ -98,26 +98,26 @@ impl StoreCore {
         let now = clock.now();
 
         // An interrupted snapshot installation has left its replica's state incomplete, so finish it before loading.
-        install::recover(&engine, &log)?;
+        install::recover_interrupted_installs(&engine, &log)?;
         let (replicas, tombstones) = boot::load_replicas(&config, &*engine, &log)?;
         let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
 
         // The handle, through which other threads use the store, starts with each replica's current state.
-        let observations = replicas.iter().map(|replica| replica.observation(now)).collect();
+        let observations = replicas.iter().map(|replica| replica.state_to_publish(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, observations);
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
         let core = StoreCore {
-            maintenance: MaintenanceState::new(config.sync_every, now),
+            engine_sync_schedule: EngineSyncSchedule::new(config.sync_every, now),
             dirty_regions: replicas.keys().copied().collect(),
             awake_regions: BTreeSet::new(),
             _close_guard: closer,
-            log,
+            log_engine: log,
             replicas,
-            absent,
-            writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
-            last_tick: now,
+            absent_replicas: absent,
+            in_flight_log_writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
+            last_tick_at: now,
             snapshots: StoreSnapshots::default(),
-            liveness: StoreLiveness::new(now),
+            store_liveness: StoreLiveness::new(now),
             deferred_appends: DeferredAppends::default(),
             disk_space: DiskRoom::Enough,
             deferred_merges: BTreeSet::new(),
@@ -133,35 +133,35 @@ impl StoreCore {
 
     /// Returns when `turn` must be called next, even if no event arrives.
     pub fn next_turn(&self) -> Instant {
-        let tick = self.last_tick + self.config.tick;
+        let tick = self.last_tick_at + self.config.tick;
         self.holds_appends_until().map_or(tick, |due| due.min(tick))
     }
 
     /// Returns when the appends that are being delayed for followers outside the quorum are due to be sent; `None` if
     /// there are none.
     pub fn holds_appends_until(&self) -> Option<Instant> {
-        self.deferred_appends.next_due()
+        self.deferred_appends.next_send_deadline()
     }
 
     /// Processes a batch of events and returns the I/O to perform. `now` must be read from the clock before the call,
     /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
-        let mut out = Outbox::new(self.snapshots.new_task_batch(self.liveness.full_stores()));
+        let mut out = Outbox::new(self.snapshots.new_task_batch(self.store_liveness.disk_full_stores()));
         for event in events {
             self.handle_event(now, event, &mut out);
             self.stop_removed_replicas(&mut out);
         }
 
         let mut slow_score = None;
-        if now.since(self.last_tick) >= self.config.tick {
+        if now.since(self.last_tick_at) >= self.config.tick {
             // Run only one tick, even if a stall made the store miss several. A burst of ticks would fire timeouts.
-            self.last_tick = now;
+            self.last_tick_at = now;
             if self.config.hibernates {
-                self.tick_heartbeats(now, &mut out);
+                self.tick_store_heartbeats(now, &mut out);
             }
             self.tick(now, &mut out);
             self.evict_leaders_if_unfit(now);
-            slow_score = Some(self.writes.slow_score.update_score(now));
+            slow_score = Some(self.in_flight_log_writes.slow_score.update_score(now));
         }
 
         // One replica's output can give another one work, such as a merge's message or entry. So repeat until none is
@@ -182,7 +182,7 @@ impl StoreCore {
 
     /// Advances the Raft timers of all replicas that are not hibernating, and expires buffered vote requests.
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
-        let may_lead = self.may_lead(now);
+        let may_lead = self.is_fit_to_lead(now);
         // Only the replicas in `awake_regions` tick. Add those that have just left hibernation, which are always in
         // `dirty_regions`.
         self.awake_regions.extend(&self.dirty_regions);
@@ -196,7 +196,7 @@ impl StoreCore {
             }
         }
 
-        self.absent.tick();
+        self.absent_replicas.tick();
     }
 
     /// Moves a replica's pending messages, log writes and committed entries to `out`, with its state for readers.
@@ -204,7 +204,7 @@ impl StoreCore {
         // If the region is being merged into a neighbour, its leader first takes the merge's next step.
         let target = self.merge_target(region);
         let Some(replica) = self.replicas.get_mut(&region) else { return };
-        replica.drive_merge(now, target.as_deref(), out);
+        replica.advance_merge(now, target.as_deref(), out);
         replica.collect_output(now, out);
 
         if !replica.is_hibernating() {
@@ -212,7 +212,7 @@ impl StoreCore {
         }
         // An uninitialised replica has only a placeholder for its region, which readers and PD must not see.
         if replica.is_initialised() {
-            out.observations.push(replica.observation(now));
+            out.states_to_publish.push(replica.state_to_publish(now));
         }
     }
 
@@ -229,18 +229,18 @@ impl StoreCore {
                 let ticket = request.ticket;
                 let region = request.target.region;
                 let refuse = |error: RegionError, out: &mut Outbox| {
-                    propose::answer(&mut out.replies, ticket, Err(error.into()));
+                    propose::reply_to_proposal(&mut out.replies, ticket, Err(error.into()));
                 };
 
                 if let Some(error) = self.disk_full_error(region) {
                     return refuse(error, out);
                 }
-                match self.touch_replica(region) {
+                match self.replica_mut_marking_dirty(region) {
                     Some(replica) => replica.propose(request, out),
                     None => refuse(RegionError::region_not_found(region), out),
                 }
             }
-            Event::Read(ticket, target) => match self.touch_replica(target.region) {
+            Event::Read(ticket, target) => match self.replica_mut_marking_dirty(target.region) {
                 Some(replica) => replica.request_read_index(now, ticket, &target, out),
                 None => out.replies.push(no_replica_read_reply(ticket, target.region)),
             },
@@ -249,7 +249,7 @@ impl StoreCore {
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
             Event::Admin(request) => self.handle_admin(now, request, out),
             Event::Campaign(region) => {
-                if let Some(replica) = self.touch_replica(region) {
+                if let Some(replica) = self.replica_mut_marking_dirty(region) {
                     replica.campaign(now, out);
                 }
             }
@@ -263,28 +263,28 @@ impl StoreCore {
             }
             Event::MaintenanceDone => {
                 // The state engine is synced, so a restart no longer needs the entries that it had applied.
-                self.purge_merged_logs(out);
-                for (region, applied) in self.maintenance.finish_sync() {
-                    if let Some(replica) = self.touch_replica(region) {
+                self.purge_merge_source_logs(out);
+                for (region, applied) in self.engine_sync_schedule.finish_sync() {
+                    if let Some(replica) = self.replica_mut_marking_dirty(region) {
                         replica.on_engine_synced(applied);
                     }
                 }
             }
             Event::SnapshotMade(id, result) => {
-                if let Some(replica) = self.touch_replica(id.region) {
+                if let Some(replica) = self.replica_mut_marking_dirty(id.region) {
                     replica.on_snapshot_built(id, result, out);
                 }
             }
             Event::SnapshotSent { id, peer, outcome } => {
-                if let Some(replica) = self.touch_replica(id.region) {
+                if let Some(replica) = self.replica_mut_marking_dirty(id.region) {
                     replica.on_snapshot_sent(id, peer, outcome);
                 }
             }
             Event::SnapshotArrived(arrived) => self.on_snapshot_received(now, *arrived, out),
             Event::SnapshotTaken(region) => self.on_snapshot_installed(region, out),
             Event::DiskFree(bytes) => self.update_disk_space(bytes),
-            Event::LacksPd(lacks_pd) => self.set_lacks_pd(lacks_pd),
-            Event::Damaged => self.liveness.set_damaged(self.config.store, true),
+            Event::LacksPd(lacks_pd) => self.set_pd_unreachable(lacks_pd),
+            Event::Damaged => self.store_liveness.set_damaged(self.config.store, true),
             Event::Unreadable(region) => self.evict_unreadable_leader(now, region),
             Event::Resolve(ts, regions) => self.broadcast_resolved_ts(now, ts, &regions, out),
             Event::SendCommitIndex(store, regions) => self.send_commit_index(store, &regions),
@@ -295,13 +295,13 @@ impl StoreCore {
     fn on_applied(&mut self, now: Instant, applied: ApplyResult, out: &mut Outbox) {
         match applied {
             ApplyResult::Entries { region, position, outcomes } => {
-                self.maintenance.count_applied(outcomes.len());
+                self.engine_sync_schedule.count_applied_entries(outcomes.len());
                 self.handle_region_changes(now, region, &outcomes, out);
-                if let Some(replica) = self.touch_replica(region) {
+                if let Some(replica) = self.replica_mut_marking_dirty(region) {
                     replica.on_applied(position, outcomes, out);
                 }
             }
-            ApplyResult::Destroyed(region) => self.on_destroyed(region, out),
+            ApplyResult::Destroyed(region) => self.on_replica_destroyed(region, out),
         }
     }
 
@@ -309,7 +309,7 @@ impl StoreCore {
     fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let ticket = request.ticket;
         let region = request.target.region;
-        if let Some(reason) = self.admin_refusal(&request.change) {
+        if let Some(reason) = self.admin_refusal_reason(&request.change) {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
 
@@ -318,7 +318,7 @@ impl StoreCore {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
             _ => None,
         };
-        match self.touch_replica(region) {
+        match self.replica_mut_marking_dirty(region) {
             Some(replica) => replica.handle_admin(now, request, neighbour.as_deref(), out),
             None => {
                 let error = RegionError::region_not_found(region);
@@ -328,19 +328,19 @@ impl StoreCore {
     }
 
     /// Returns why the store refuses a change, for the reasons that a single replica cannot see.
-    fn admin_refusal(&self, change: &AdminChange) -> Option<String> {
+    fn admin_refusal_reason(&self, change: &AdminChange) -> Option<String> {
         match change {
             AdminChange::Split(new_regions) => {
                 let duplicate = new_regions.iter().find(|new| self.replicas.contains_key(&new.id))?;
                 Some(format!("{} is the id of a region that exists", duplicate.id))
             }
-            AdminChange::Transfer(to) => self.leadership_refusal(*to),
+            AdminChange::Transfer(to) => self.leadership_refusal_reason(*to),
             AdminChange::Peers(_) | AdminChange::Merge(_) => None,
         }
     }
 
     /// Returns the region's replica, and marks it dirty so that its pending messages and writes are collected.
-    fn touch_replica(&mut self, region: RegionId) -> Option<&mut Replica> {
+    fn replica_mut_marking_dirty(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
         self.dirty_regions.insert(region);
         Some(replica)
@@ -348,9 +348,9 @@ impl StoreCore {
 
     /// Has the leaders of `regions` send their commit index to the followers on `store`, without batching delay.
     fn send_commit_index(&mut self, store: StoreId, regions: &[RegionId]) {
-        self.deferred_appends.end_pause(store);
+        self.deferred_appends.make_due_now(store);
         for region in regions {
-            if let Some(replica) = self.touch_replica(*region) {
+            if let Some(replica) = self.replica_mut_marking_dirty(*region) {
                 replica.send_commit_index(store);
             }
         }
@@ -366,12 +366,12 @@ impl StoreCore {
 
     /// Completes the log writes up to `sequence`, and releases the acknowledgements and votes that waited for them.
     fn on_log_written(&mut self, now: Instant, sequence: u64, out: &mut Outbox) {
-        while let Some(write) = self.writes.complete_oldest(now, sequence) {
-            if write.synced {
-                self.liveness.on_log_synced(now);
+        while let Some(write) = self.in_flight_log_writes.complete_oldest(now, sequence) {
+            if write.is_sync {
+                self.store_liveness.on_log_synced(now);
             }
-            for messages in write.held_messages {
-                if let Some(replica) = self.touch_replica(messages.region) {
+            for messages in write.messages_after_persist {
+                if let Some(replica) = self.replica_mut_marking_dirty(messages.region) {
                     replica.on_persisted(messages.ready_number);
                 }
                 out.messages.extend(messages.messages);
@@ -381,8 +381,15 @@ impl StoreCore {
 
     /// Turns what the replicas have put into `out` into the I/O that the driver must perform.
     fn build_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
-        let batch = out.take_batch();
-        let Outbox { observations, removed_regions, resolved, replies, apply_tasks, .. } = out;
+        let batch = out.take_log_batch();
+        let Outbox {
+            states_to_publish: observations,
+            removed_regions,
+            resolved_ts_updates: resolved,
+            replies,
+            apply_tasks,
+            ..
+        } = out;
         let leader_applies =
             apply_tasks.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::is_leader));
         let mut effects = Effects {
@@ -394,42 +401,42 @@ impl StoreCore {
             apply: apply_tasks,
             leader_applies,
             room: self.disk_space,
-            lost_log: out.lost_log,
+            lost_log: out.region_with_lost_log,
             ..Effects::default()
         };
 
         // Followers that recently completed a quorum get their appends at once. Appends to the other, spare followers
         // are delayed and sent in batches.
-        for store in out.quorum_stores {
-            self.deferred_appends.rank_first(store);
+        for store in out.quorum_completing_stores {
+            self.deferred_appends.mark_needed_for_quorum(store);
         }
         for (store, envelope) in out.messages {
             let is_spare =
-                |replica: &Replica| replica.can_defer_appends(store, |store| self.deferred_appends.rank(store));
+                |replica: &Replica| replica.can_defer_appends(store, |store| self.deferred_appends.quorum_rank(store));
             let may_wait =
                 message::is_append(&envelope) && self.replicas.get(&RegionId(envelope.region_id)).is_some_and(is_spare);
             self.deferred_appends.push(store, envelope, may_wait);
         }
-        effects.sends = self.deferred_appends.take_due(now, self.config.spare_pause);
+        effects.sends = self.deferred_appends.take_due_messages(now, self.config.spare_pause);
 
         // The store sends heartbeats only while its log syncs, so an idle log gets an empty sync from time to time.
         let probes_disk = self.config.hibernates
-            && self.writes.is_idle()
-            && self.liveness.is_disk_probe_due(now, self.config.election_timeout());
+            && self.in_flight_log_writes.is_idle()
+            && self.store_liveness.is_disk_probe_due(now, self.config.election_timeout());
         if !batch.is_empty() || probes_disk {
-            let sync = out.sync || probes_disk;
-            let sequence = self.writes.begin(now, out.held_messages, sync);
+            let sync = out.needs_log_sync || probes_disk;
+            let sequence = self.in_flight_log_writes.register_write(now, out.messages_after_persist, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
-        } else if !out.held_messages.is_empty() {
+        } else if !out.messages_after_persist.is_empty() {
             // These messages may be sent only once the log is durable. There is no new log write, so attach them to the
             // last one in flight.
-            self.writes.hold(out.held_messages);
+            self.in_flight_log_writes.hold_until_last_write(out.messages_after_persist);
         }
 
         // Installing a snapshot writes the region's log too, so it waits for the log writes issued so far.
-        let last_write = self.writes.last();
-        let oldest_write = self.writes.oldest_sequence();
-        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last_write, oldest_write);
+        let last_write = self.in_flight_log_writes.last_sequence();
+        let oldest_write = self.in_flight_log_writes.oldest_sequence();
+        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshot_tasks, last_write, oldest_write);
         effects.maintenance = self.try_start_engine_sync(now);
         effects
     }
@@ -440,12 +447,12 @@ impl StoreCore {
         // completes, and idle replicas can be spared that work.
         let unsynced = self.replicas.iter().filter(|(_, replica)| replica.wants_engine_sync());
         let applied_indexes = || unsynced.map(|(id, replica)| (*id, replica.applied_index())).collect();
-        if !self.maintenance.try_start_sync(now, applied_indexes) {
+        if !self.engine_sync_schedule.try_start_sync(now, applied_indexes) {
             return false;
         }
 
         // A merge that is applied later may miss this sync, so only these sources' logs may be deleted after it.
-        self.absent.syncing_merge_sources.append(&mut self.absent.unsynced_merge_sources);
+        self.absent_replicas.syncing_merge_sources.append(&mut self.absent_replicas.unsynced_merge_sources);
         true
     }
 }

@@ -22,7 +22,7 @@ use raft::eraftpb::{EntryType, HardState};
 use tracing::warn;
 
 use super::{
-    boot::{BootError, apply_state, check_log, for_each_record},
+    boot::{BootError, check_log_against_apply_state, for_each_meta_record, read_apply_state},
     lifecycle::initial_log_write,
 };
 use crate::{
@@ -70,17 +70,21 @@ pub struct RecoveryFloor {
 pub fn list_replicas(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<SurvivingReplica>, BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
-    for_each_record(&*snapshot, keys::region_keys(), |_, value| {
+    for_each_meta_record(&*snapshot, keys::region_keys(), |_, value| {
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
-    regions.into_iter().map(|region| read_replica(&*snapshot, log, region)).collect()
+    regions.into_iter().map(|region| read_surviving_replica(&*snapshot, log, region)).collect()
 }
 
 /// Reads how far a replica's log and applied state reach, from which a recovery chooses the best survivor.
-fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
+fn read_surviving_replica(
+    snapshot: &dyn Snapshot,
+    log: &dyn LogEngine,
+    region: Region,
+) -> Result<SurvivingReplica, BootError> {
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
-    let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |state| state.applied);
+    let applied = read_apply_state(snapshot, region.id)?.map_or(Position::default(), |state| state.applied);
 
     // A region that was split off just before the crash has no log yet.
     let state = log.load(region.id)?;
@@ -136,7 +140,7 @@ pub fn catch_up(
     region: RegionId,
 ) -> Result<(), BootError> {
     let region = read_region(&**engine, region)?;
-    apply_all(engine, log, store, &region).map(drop)
+    apply_whole_log(engine, log, store, &region).map(drop)
 }
 
 /// Unsafe recovery: makes a stopped store's replica the only member of its region, and returns the new metadata. The
@@ -158,17 +162,17 @@ pub fn go_on_alone(
     }
 
     // The log is applied first, because the new epoch would make apply refuse its entries.
-    let last = apply_all(engine, log, store, &old_region)?;
+    let last = apply_whole_log(engine, log, store, &old_region)?;
     let mut new_region = read_region(&**engine, region)?;
     // A `conf_ver` above any that the lost stores knew makes their view of the membership stale.
     new_region.epoch.conf_ver = new_region.epoch.conf_ver.max(floor.conf_ver) + 1;
     new_region.peers = vec![Peer { role: PeerRole::Voter, ..peer }];
-    raise_term(log, region, floor.term, last)?;
+    commit_log_and_raise_term(log, region, floor.term, last)?;
 
     // The caller's writes, the new range and the new membership become durable in one atomic batch.
     let mut ops = also(&*engine.snapshot())?;
     if let Some((range, version)) = floor.keeps {
-        ops.extend(shrink_range(&mut new_region, &range, version)?);
+        ops.extend(shrink_region_range(&mut new_region, &range, version)?);
     }
     ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region), keys::encode_region(&new_region)));
     engine.write(WriteBatch { ops })?;
@@ -185,7 +189,7 @@ pub fn go_on_alone(
 
 /// Shrinks the region's range to `keeps`. Returns the writes that delete the data outside it, which belongs to newer
 /// regions.
-fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
+fn shrink_region_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
     let old = region.range.clone();
     let Some(range) = old.intersect(keeps) else {
         return Err(damage_error(region.id, "nothing is left of what it should keep of its range"));
@@ -212,7 +216,7 @@ fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<V
 }
 
 /// Applies all entries of the log, and returns the last index.
-fn apply_all(
+fn apply_whole_log(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
     store: StoreId,
@@ -227,9 +231,9 @@ fn apply_all(
         ));
     }
 
-    let apply = apply_state(&*snapshot, id)?.ok_or_else(|| damage_error(id, "it has no apply state"))?;
+    let apply = read_apply_state(&*snapshot, id)?.ok_or_else(|| damage_error(id, "it has no apply state"))?;
     let Some(log_state) = log.load(id)? else { return Ok(apply.applied.index) };
-    check_log(&log_state, &apply).map_err(|reason| damage_error(id, reason))?;
+    check_log_against_apply_state(&log_state, &apply).map_err(|reason| damage_error(id, reason))?;
 
     let seed = 0;
     let applier = Applier::new(engine.clone(), &StoreConfig::new(store, seed));
@@ -247,7 +251,12 @@ fn apply_all(
 }
 
 /// Marks the whole log as committed, and raises the term above that of any leader among the lost stores.
-fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex) -> Result<(), BootError> {
+fn commit_log_and_raise_term(
+    log: &dyn LogEngine,
+    region: RegionId,
+    floor: Term,
+    last: LogIndex,
+) -> Result<(), BootError> {
     let raised = |mut state: HardState| {
         state.term = state.term.max(floor.0) + 1;
         // Peer id 0 means that no vote was cast in the new term.

@@ -29,7 +29,7 @@ impl StoreCore {
             let Some(replica) = self.replicas.get(id) else { continue };
             // There is no index unless this store holds the region's leader lease.
             let Some(index) = replica.resolved_ts_index(now, *epoch) else { continue };
-            out.resolved.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
+            out.resolved_ts_updates.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
 
             let region = wire::ResolvedRegion { region_id: id.0, epoch: Some((*epoch).into()), index: index.0 };
             for peer in replica.region().peers.iter().filter(|peer| peer.store != self.config.store) {
@@ -51,7 +51,7 @@ impl StoreCore {
         for region in &resolved.regions {
             let Some(epoch) = region.epoch.map(Epoch::from) else { continue };
             let mark = ResolvedTsMark { epoch, ts: Timestamp(resolved.ts), index: LogIndex(region.index) };
-            out.resolved.push((RegionId(region.region_id), mark));
+            out.resolved_ts_updates.push((RegionId(region.region_id), mark));
         }
     }
 }

@@ -20,10 +20,10 @@ const SCORE_RISE_PER_SECOND: f64 = 15.0;
 /// The score's decrease per second without slow writes.
 const SCORE_DECAY_PER_SECOND: f64 = 1.0;
 /// The maximum score.
-const SCORE_MAX: f64 = 100.0;
+const MAX_SLOW_SCORE: f64 = 100.0;
 /// A log write counts as slow if it takes at least the election timeout divided by this value. That is 100 ms by
 /// default, ten times what a busy spinning disk needs.
-const SLOW_WRITE_DIVISOR: u32 = 10;
+const SLOW_WRITE_TIMEOUT_DIVISOR: u32 = 10;
 /// At most this much time in slow writes is counted per tick. Otherwise a paused process (in a debugger, or suspended)
 /// would be mistaken for a slow disk.
 const MAX_SLOW_TIME_PER_TICK: Duration = Duration::from_secs(3);
@@ -31,24 +31,24 @@ const MAX_SLOW_TIME_PER_TICK: Duration = Duration::from_secs(3);
 /// Rates how slow one disk is, from 0 (healthy) to 100.
 #[derive(Debug)]
 pub(super) struct SlowScore {
-    slow_threshold: Duration,
+    slow_write_threshold: Duration,
     score: f64,
     /// When the last log write ended. The next write is timed from here at the earliest, so that queueing is not
     /// counted.
     last_write_at: Instant,
     updated_at: Instant,
     /// The time spent in slow log writes since the score was last updated (`updated_at`).
-    slow_time: Duration,
+    time_in_slow_writes: Duration,
 }
 
 impl SlowScore {
     pub(super) fn new(now: Instant, election: Duration) -> Self {
         SlowScore {
-            slow_threshold: election / SLOW_WRITE_DIVISOR,
+            slow_write_threshold: election / SLOW_WRITE_TIMEOUT_DIVISOR,
             score: 0.0,
             last_write_at: now,
             updated_at: now,
-            slow_time: Duration::ZERO,
+            time_in_slow_writes: Duration::ZERO,
         }
     }
 
@@ -56,18 +56,18 @@ impl SlowScore {
     pub(super) fn record_write(&mut self, now: Instant, started_at: Instant) {
         let duration = now.since(started_at.max(self.last_write_at));
         self.last_write_at = now;
-        if duration >= self.slow_threshold {
-            self.slow_time += duration;
+        if duration >= self.slow_write_threshold {
+            self.time_in_slow_writes += duration;
         }
     }
 
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
-        let slow = std::mem::take(&mut self.slow_time).min(MAX_SLOW_TIME_PER_TICK);
+        let slow = std::mem::take(&mut self.time_in_slow_writes).min(MAX_SLOW_TIME_PER_TICK);
         let healthy = elapsed.saturating_sub(slow);
         let change = slow.as_secs_f64() * SCORE_RISE_PER_SECOND - healthy.as_secs_f64() * SCORE_DECAY_PER_SECOND;
-        self.score = (self.score + change).clamp(0.0, SCORE_MAX);
+        self.score = (self.score + change).clamp(0.0, MAX_SLOW_SCORE);
         self.score.round() as u32
     }
 }

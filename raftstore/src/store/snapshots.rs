@@ -11,7 +11,7 @@ use crate::{
     effect::{ArrivedSnapshot, SnapshotTask},
     region::{
         Replica, message,
-        outbox::{Outbox, Removal},
+        outbox::{Outbox, ReplicaRemoval},
         snapshot::SnapshotTaskBatch,
     },
 };
@@ -20,18 +20,18 @@ use crate::{
 /// yet, and replica removals that wait for an installation.
 #[derive(Debug, Default)]
 pub(super) struct StoreSnapshots {
-    free_slots: Option<usize>,
-    last_number: u64,
+    free_outgoing_slots: Option<usize>,
+    last_snapshot_number: u64,
     /// Snapshot installations that cannot start yet, each with the sequence number of the log write that it waits for.
     /// An installation writes the region's log too, so it must not run concurrently with an earlier log write.
     pending_installs: Vec<(u64, SnapshotTask)>,
     /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
-    deferred_removals: Vec<Removal>,
+    deferred_removals: Vec<ReplicaRemoval>,
 }
 
 impl StoreSnapshots {
     /// Defers the removal of a replica that is installing a snapshot.
-    pub(super) fn defer(&mut self, removal: Removal) {
+    pub(super) fn defer_replica_removal(&mut self, removal: ReplicaRemoval) {
         self.deferred_removals.push(removal);
     }
 
@@ -40,9 +40,9 @@ impl StoreSnapshots {
     pub(super) fn new_task_batch(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotTaskBatch {
         let fresh = SnapshotTaskBatch::default();
         SnapshotTaskBatch {
-            free_slots: self.free_slots.unwrap_or(fresh.free_slots),
-            full_stores: full,
-            last_number: self.last_number,
+            free_outgoing_slots: self.free_outgoing_slots.unwrap_or(fresh.free_outgoing_slots),
+            disk_full_stores: full,
+            last_snapshot_number: self.last_snapshot_number,
             ..fresh
         }
     }
@@ -58,8 +58,8 @@ impl StoreSnapshots {
     ) -> Vec<SnapshotTask> {
         // The batch has updated the limit on outgoing snapshots and their numbering. The next batch continues from
         // there.
-        self.free_slots = Some(batch.free_slots);
-        self.last_number = batch.last_number;
+        self.free_outgoing_slots = Some(batch.free_outgoing_slots);
+        self.last_snapshot_number = batch.last_snapshot_number;
 
         // `Take` installs a received snapshot. All other tasks may start at once.
         let (installs, mut ready_tasks): (Vec<_>, Vec<_>) =
@@ -79,15 +79,15 @@ impl StoreCore {
     /// obstacle, because the installation destroys it.
     pub(super) fn on_snapshot_received(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) {
         let id = RegionId(arrived.message.region_id);
-        let (region, sources) = match self.check_snapshot(id, &arrived) {
+        let (region, sources) = match self.check_received_snapshot(id, &arrived) {
             Ok(region_and_sources) => region_and_sources,
             Err(reason) => {
                 info!(region = id.0, reason, "a snapshot is not taken");
-                return out.snapshots.discard_received(arrived.folder);
+                return out.snapshot_tasks.discard_received(arrived.folder);
             }
         };
 
-        let Some(replica) = self.touch_replica(id) else { return };
+        let Some(replica) = self.replica_mut_marking_dirty(id) else { return };
         if !replica.on_snapshot_received(now, arrived, out) {
             return;
         }
@@ -96,7 +96,7 @@ impl StoreCore {
         let mut stopped_sources = Vec::new();
         for source in sources {
             if let Some(stopped) = self.stop_merge_source(source, &region, out) {
-                self.absent.regions_being_destroyed.insert(source, stopped.region.clone());
+                self.absent_replicas.regions_being_destroyed.insert(source, stopped.region.clone());
                 stopped_sources.push(stopped);
             }
         }
@@ -107,9 +107,13 @@ impl StoreCore {
 
     /// Checks that this store can take a snapshot of the region `id`. Returns the region as the snapshot has it, and
     /// the local replicas that the snapshot replaces.
-    fn check_snapshot(&self, id: RegionId, arrived: &ArrivedSnapshot) -> Result<(Region, Vec<RegionId>), String> {
+    fn check_received_snapshot(
+        &self,
+        id: RegionId,
+        arrived: &ArrivedSnapshot,
+    ) -> Result<(Region, Vec<RegionId>), String> {
         let (_, meta) = message::decode_snapshot(&arrived.message).map_err(|reason| reason.to_string())?;
-        let sources = self.replicas_to_replace(&meta.region)?;
+        let sources = self.replicas_replaced_by_snapshot(&meta.region)?;
         if !self.replicas.contains_key(&id) {
             return Err("its region is not here".into());
         }
@@ -120,23 +124,24 @@ impl StoreCore {
     pub(super) fn on_snapshot_installed(&mut self, region: RegionId, out: &mut Outbox) {
         out.pending_removals
             .extend(self.snapshots.deferred_removals.extract_if(.., |removal| removal.region == region));
-        let destroyed_sources = self.touch_replica(region).map(Replica::on_snapshot_installed).unwrap_or_default();
+        let destroyed_sources =
+            self.replica_mut_marking_dirty(region).map(Replica::on_snapshot_installed).unwrap_or_default();
         for source in destroyed_sources {
-            self.on_destroyed(source, out);
+            self.on_replica_destroyed(source, out);
         }
     }
 
     /// Returns the local replicas that a snapshot of `region` will replace, because they were merged into that region.
     /// Fails if any other replica overlaps the snapshot, or if one of the merged replicas is still applying entries.
-    fn replicas_to_replace(&self, region: &Region) -> Result<Vec<RegionId>, String> {
+    fn replicas_replaced_by_snapshot(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let is_replaced = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();
-            overlaps && other.is_merged_into(region) && other.is_quiescent()
+            overlaps && other.is_merged_into(region) && other.is_apply_idle()
         };
         let sources: Vec<_> = self.replicas.values().filter(is_replaced).map(Replica::id).collect();
 
         let ignored: Vec<_> = sources.iter().copied().chain([region.id]).collect();
-        match self.find_overlapping(&region.range, &ignored) {
+        match self.find_overlapping_region(&region.range, &ignored) {
             Some(other) => Err(format!("{other} of this store covers some of its keys")),
             None => Ok(sources),
         }

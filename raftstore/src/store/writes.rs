@@ -11,8 +11,8 @@ use crate::{clock::Instant, region::outbox::MessagesAfterPersist};
 struct InFlightWrite {
     sequence: u64,
     /// The messages that wait for this write.
-    held_messages: Vec<MessagesAfterPersist>,
-    synced: bool,
+    messages_after_persist: Vec<MessagesAfterPersist>,
+    is_sync: bool,
     started_at: Instant,
 }
 
@@ -26,8 +26,8 @@ pub(super) struct InFlightWrites {
 
 /// A completed Raft log write, with the messages that had to wait for it and may now be sent.
 pub(super) struct CompletedWrite {
-    pub(super) held_messages: Vec<MessagesAfterPersist>,
-    pub(super) synced: bool,
+    pub(super) messages_after_persist: Vec<MessagesAfterPersist>,
+    pub(super) is_sync: bool,
 }
 
 impl InFlightWrites {
@@ -41,7 +41,7 @@ impl InFlightWrites {
     }
 
     /// Returns the sequence number of the latest write.
-    pub(super) fn last(&self) -> u64 {
+    pub(super) fn last_sequence(&self) -> u64 {
         self.last_sequence
     }
 
@@ -51,40 +51,40 @@ impl InFlightWrites {
     }
 
     /// Returns when the oldest pending synced write started; `None` if there is none.
-    pub(super) fn oldest_sync_start(&self) -> Option<Instant> {
-        self.queue.iter().find(|write| write.synced).map(|write| write.started_at)
+    pub(super) fn oldest_sync_started_at(&self) -> Option<Instant> {
+        self.queue.iter().find(|write| write.is_sync).map(|write| write.started_at)
     }
 
     /// Registers a new write, and returns its sequence number.
-    pub(super) fn begin(&mut self, now: Instant, messages: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
+    pub(super) fn register_write(&mut self, now: Instant, messages: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
         self.last_sequence += 1;
         self.queue.push_back(InFlightWrite {
             sequence: self.last_sequence,
-            held_messages: messages,
-            synced,
+            messages_after_persist: messages,
+            is_sync: synced,
             started_at: now,
         });
         self.last_sequence
     }
 
     /// Holds messages back until the most recent log write in flight has completed.
-    pub(super) fn hold(&mut self, messages: Vec<MessagesAfterPersist>) {
-        self.queue.back_mut().expect("something is held back by a write").held_messages.extend(messages);
+    pub(super) fn hold_until_last_write(&mut self, messages: Vec<MessagesAfterPersist>) {
+        self.queue.back_mut().expect("something is held back by a write").messages_after_persist.extend(messages);
     }
 
     /// Completes the oldest write, if its number is at most `sequence`.
     pub(super) fn complete_oldest(&mut self, now: Instant, sequence: u64) -> Option<CompletedWrite> {
         let write = self.queue.pop_front_if(|write| write.sequence <= sequence)?;
-        if write.synced {
+        if write.is_sync {
             self.slow_score.record_write(now, write.started_at);
         }
-        Some(CompletedWrite { held_messages: write.held_messages, synced: write.synced })
+        Some(CompletedWrite { messages_after_persist: write.messages_after_persist, is_sync: write.is_sync })
     }
 
     /// Drops a removed replica's messages that wait for a log write.
-    pub(super) fn drop_messages_of(&mut self, region: RegionId) {
+    pub(super) fn drop_region_messages(&mut self, region: RegionId) {
         for write in &mut self.queue {
-            write.held_messages.retain(|messages| messages.region != region);
+            write.messages_after_persist.retain(|messages| messages.region != region);
         }
     }
 }

@@ -2,7 +2,8 @@
 //! replica hashes its data.
 //!
 //! ```text
-//!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot there
+//!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot
+//! there
 //!                                             │ off the store loop
 //!                                             ▼
 //!                                          Tree: hashes of the region's state, by key range ── kept by id
@@ -65,15 +66,15 @@ impl HashTask {
     /// Hashes the region. It reads all of its data, so never call it on the store loop.
     pub fn hash(self) -> HashedReplica {
         let tree = tree_of(&*self.snapshot, &self.region).map(Arc::new).map_err(|e| e.to_string());
-        self.into_hashed(tree)
+        self.into_hashed_replica(tree)
     }
 
     /// Returns a result that says why the region was not hashed.
     pub fn refuse(self, reason: &str) -> HashedReplica {
-        self.into_hashed(Err(reason.into()))
+        self.into_hashed_replica(Err(reason.into()))
     }
 
-    fn into_hashed(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {
+    fn into_hashed_replica(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {
         HashedReplica { id: self.id, region: self.region, index: self.position.index, tree }
     }
 }

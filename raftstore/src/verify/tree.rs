@@ -22,9 +22,9 @@ use sha2::{Digest, Sha256};
 /// enough trailing zero bits, and each level needs this many more than the level below.
 const ZERO_BITS_PER_LEVEL: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
-const LEAF_ZERO_BITS: u32 = 4;
+const LEAF_BOUNDARY_ZERO_BITS: u32 = 4;
 /// The largest possible `Level::bits` of a Merkle tree level, since a key's CRC-32 has only 32 bits.
-const MAX_ZERO_BITS: u32 = 32;
+const MAX_BOUNDARY_ZERO_BITS: u32 = 32;
 /// The maximum number of nodes in one level of a finished Merkle tree. Larger levels are dropped to bound its size, but
 /// the top level is always kept.
 pub const NODES_KEPT: usize = 4096;
@@ -67,14 +67,14 @@ pub struct MerkleTree {
 /// Builds a `MerkleTree` from records in key order.
 pub struct Builder {
     range: KeyRange,
-    records: u64,
+    record_count: u64,
     leaf_hasher: Sha256,
-    leaf_start: Bytes,
+    leaf_start_key: Bytes,
     last_key: Vec<u8>,
-    nodes: Vec<Node>,
+    finished_leaves: Vec<Node>,
 }
 
-fn key_hash_zeros(key: &[u8]) -> u32 {
+fn key_crc_trailing_zeros(key: &[u8]) -> u32 {
     crc32fast::hash(key).trailing_zeros()
 }
 
@@ -89,39 +89,42 @@ impl Builder {
         let start = range.start.clone();
         Builder {
             range,
-            records: 0,
+            record_count: 0,
             leaf_hasher: Sha256::new(),
-            leaf_start: start,
+            leaf_start_key: start,
             last_key: Vec::new(),
-            nodes: Vec::new(),
+            finished_leaves: Vec::new(),
         }
     }
 
     /// Adds the next record. Keys must not decrease, and a key may occur once per column family.
     pub fn add(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
-        assert!(self.records == 0 || *self.last_key <= *key, "records come in key order");
+        assert!(self.record_count == 0 || *self.last_key <= *key, "records come in key order");
         // The records of one key, in several column families, stay in one leaf.
-        if *self.last_key != *key && *key != *self.leaf_start && key_hash_zeros(key) >= LEAF_ZERO_BITS {
+        if *self.last_key != *key
+            && *key != *self.leaf_start_key
+            && key_crc_trailing_zeros(key) >= LEAF_BOUNDARY_ZERO_BITS
+        {
             self.finish_leaf(Bytes::copy_from_slice(key));
         }
 
         self.leaf_hasher.update([cf as u8]);
         hash_field(&mut self.leaf_hasher, key);
         hash_field(&mut self.leaf_hasher, value);
-        self.records += 1;
+        self.record_count += 1;
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
     }
 
     fn finish_leaf(&mut self, next: Bytes) {
         let hash = std::mem::replace(&mut self.leaf_hasher, Sha256::new()).finalize().into();
-        self.nodes.push(Node { start: std::mem::replace(&mut self.leaf_start, next), hash });
+        self.finished_leaves.push(Node { start: std::mem::replace(&mut self.leaf_start_key, next), hash });
     }
 
     /// Builds the upper levels and returns the tree.
     pub fn finish(mut self) -> MerkleTree {
         self.finish_leaf(Bytes::new());
-        let mut levels = vec![Level { bits: LEAF_ZERO_BITS, nodes: self.nodes }];
+        let mut levels = vec![Level { bits: LEAF_BOUNDARY_ZERO_BITS, nodes: self.finished_leaves }];
         while let Some(parent) = levels.last().filter(|level| level.nodes.len() > 1).and_then(parent_level) {
             levels.push(parent);
         }
@@ -133,7 +136,7 @@ impl Builder {
         // Drop the lowest levels of a large tree to bound its size. Differences are then located less exactly.
         let kept_levels = levels.iter().take_while(|level| level.nodes.len() <= NODES_KEPT).count();
         levels.truncate(kept_levels.max(1));
-        MerkleTree { range: self.range, records: self.records, root, levels }
+        MerkleTree { range: self.range, records: self.record_count, root, levels }
     }
 }
 
@@ -149,7 +152,7 @@ fn hash_children(children: &[Node]) -> Hash {
 /// Builds the level above `level`; `None` if that is the highest possible.
 fn parent_level(level: &Level) -> Option<Level> {
     let bits = level.bits + ZERO_BITS_PER_LEVEL;
-    if bits > MAX_ZERO_BITS {
+    if bits > MAX_BOUNDARY_ZERO_BITS {
         return None;
     }
 
@@ -158,7 +161,7 @@ fn parent_level(level: &Level) -> Option<Level> {
     let mut nodes: Vec<Node> = Vec::new();
     let mut rest = &level.nodes[..];
     while let Some((first, others)) = rest.split_first() {
-        let count = 1 + others.iter().take_while(|node| key_hash_zeros(&node.start) < bits).count();
+        let count = 1 + others.iter().take_while(|node| key_crc_trailing_zeros(&node.start) < bits).count();
         let (children, next) = rest.split_at(count);
         nodes.push(Node { start: first.start.clone(), hash: hash_children(children) });
         rest = next;

@@ -9,8 +9,8 @@ use super::{EngineError, Files};
 
 #[derive(Clone, Default)]
 struct Folder {
-    files: BTreeMap<String, Vec<u8>>,
-    durable: bool,
+    contents_by_file_name: BTreeMap<String, Vec<u8>>,
+    is_synced: bool,
 }
 
 /// Snapshot folders kept in memory.
@@ -21,11 +21,11 @@ impl MemoryFiles {
     /// Returns the folders as a restart would find them, with unsynced files torn.
     pub(in crate::engine) fn after_crash(&self) -> Self {
         let mut folders = self.0.lock().clone();
-        for folder in folders.values_mut().filter(|folder| !folder.durable) {
-            for file in folder.files.values_mut() {
+        for folder in folders.values_mut().filter(|folder| !folder.is_synced) {
+            for file in folder.contents_by_file_name.values_mut() {
                 file.truncate(file.len() / 2);
             }
-            folder.durable = true;
+            folder.is_synced = true;
         }
         MemoryFiles(Mutex::new(folders))
     }
@@ -49,20 +49,23 @@ impl Files for MemoryFiles {
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError> {
         let mut folders = self.0.lock();
         let folder = folders.get_mut(folder).ok_or_else(|| not_found_error(folder, file))?;
-        folder.durable = false;
-        folder.files.entry(file.into()).or_default().extend_from_slice(bytes);
+        folder.is_synced = false;
+        folder.contents_by_file_name.entry(file.into()).or_default().extend_from_slice(bytes);
         Ok(())
     }
 
     fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
         let folders = self.0.lock();
-        let bytes = folders.get(folder).and_then(|f| f.files.get(file)).ok_or_else(|| not_found_error(folder, file))?;
+        let bytes = folders
+            .get(folder)
+            .and_then(|f| f.contents_by_file_name.get(file))
+            .ok_or_else(|| not_found_error(folder, file))?;
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
         Ok(Bytes::copy_from_slice(&bytes[from..from.saturating_add(max_bytes).min(bytes.len())]))
     }
 
     fn sync(&self, folder: &str) -> Result<(), EngineError> {
-        self.0.lock().get_mut(folder).ok_or_else(|| not_found_error(folder, ""))?.durable = true;
+        self.0.lock().get_mut(folder).ok_or_else(|| not_found_error(folder, ""))?.is_synced = true;
         Ok(())
     }
 

@@ -35,7 +35,7 @@ mod contract {
     use super::*;
 
     /// Runs the test suite on an empty `Files` implementation.
-    pub(super) fn check(files: &dyn Files) {
+    pub(super) fn run_contract_tests(files: &dyn Files) {
         assert!(files.folders().unwrap().is_empty());
         assert!(files.append("one", "a", b"x").is_err(), "no folder");
 
@@ -68,14 +68,14 @@ mod contract {
 
     #[test]
     fn memory_passes() {
-        check(&MemoryFiles::default());
+        run_contract_tests(&MemoryFiles::default());
     }
 
     #[test]
     fn the_disk_passes_and_finds_its_folders_again() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("snapshots");
-        check(&DiskFiles::open(&path).unwrap());
+        run_contract_tests(&DiskFiles::open(&path).unwrap());
         assert_eq!(DiskFiles::open(&path).unwrap().folders().unwrap(), ["two"]);
     }
 }

@@ -24,20 +24,20 @@ use super::{cf_handle, engine_error, file_error};
 use crate::{
     engine::{
         Cf, EngineError,
-        ledger::{FileChecksum, SyncLedger, sync_parent},
+        ledger::{FileChecksum, SyncLedger, sync_parent_directory},
     },
     keys,
 };
 
 /// Enters the state engine's syncs in the ledger.
-pub(super) struct StateLedger {
+pub(super) struct RocksSyncRecorder {
     ledger: Arc<SyncLedger>,
     /// The number of the last sync. The lock also lets only one thread at a time record files.
     last_sync_number: Mutex<u64>,
 }
 
 /// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
-fn current_manifest(directory: &Path) -> io::Result<Option<PathBuf>> {
+fn current_manifest_path(directory: &Path) -> io::Result<Option<PathBuf>> {
     match fs::read(directory.join("CURRENT")) {
         Ok(name) => Ok(Some(directory.join(String::from_utf8_lossy(&name).trim_end())).filter(|path| path.is_file())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -55,9 +55,9 @@ fn is_wal(path: &Path) -> bool {
 
 /// Fails with `Corrupt` if the manifest or the write-ahead log in `directory` lacks something that was synced. Call it
 /// before the database is opened, because RocksDB then deletes that log, and the files that its manifest does not name.
-pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
+pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
     let (wals, manifests): (Vec<_>, Vec<_>) =
-        ledger.files_in(directory).into_iter().partition(|file| is_wal(&file.path));
+        ledger.synced_files_in(directory).into_iter().partition(|file| is_wal(&file.path));
 
     // Only RocksDB knows whether it still needs a missing file of the log.
     for wal in wals.iter().filter(|wal| wal.path.exists()) {
@@ -69,7 +69,7 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
     // Only the manifest in use matters. It must be the newest one that was synced, or a later one.
     let newest = manifests.into_iter().max_by_key(|file| manifest_number(&file.path));
     let Some(expected) = newest else { return Ok(()) };
-    let defect = match current_manifest(directory).map_err(|e| file_error(directory, &e))? {
+    let defect = match current_manifest_path(directory).map_err(|e| file_error(directory, &e))? {
         Some(path) if path == expected.path => expected.defect(&mut |_| {}).map_err(|e| file_error(&path, &e))?,
         // RocksDB has begun a new manifest since the last sync.
         Some(path) if manifest_number(&path) > manifest_number(&expected.path) => None,
@@ -81,11 +81,11 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
     }
 }
 
-impl StateLedger {
+impl RocksSyncRecorder {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
-    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<StateLedger, EngineError> {
+    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<RocksSyncRecorder, EngineError> {
         // Each sync writes its number into the database and then into the ledger, so the database cannot be behind.
-        let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY).map_err(engine_error)?;
+        let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
         if syncs < ledger.state_sync_number() {
             return Err(EngineError::Corrupt(format!(
@@ -95,27 +95,28 @@ impl StateLedger {
             )));
         }
 
-        let state_ledger = StateLedger { ledger, last_sync_number: Mutex::new(syncs) };
-        state_ledger.record_files(db)?;
+        let state_ledger = RocksSyncRecorder { ledger, last_sync_number: Mutex::new(syncs) };
+        state_ledger.sync_and_record_files(db)?;
         Ok(state_ledger)
     }
 
     /// Syncs the write-ahead log, and enters that in the ledger.
-    pub(super) fn sync(&self, db: &DB) -> Result<(), EngineError> {
+    pub(super) fn sync_wal(&self, db: &DB) -> Result<(), EngineError> {
         let mut syncs = self.last_sync_number.lock();
         *syncs += 1;
-        db.put_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(engine_error)?;
+        db.put_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY, syncs.to_be_bytes())
+            .map_err(engine_error)?;
         db.flush_wal(true).map_err(engine_error)?;
 
         // The ledger follows the sync, so that it never claims more than is on disk.
         self.ledger.set_state_sync_number(*syncs).map_err(|e| file_error(db.path(), &e))?;
-        // `record_files` takes the lock again.
+        // `sync_and_record_files` takes the lock again.
         drop(syncs);
-        self.record_files(db)
+        self.sync_and_record_files(db)
     }
 
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
-    pub(super) fn record_files(&self, db: &DB) -> Result<(), EngineError> {
+    pub(super) fn sync_and_record_files(&self, db: &DB) -> Result<(), EngineError> {
         let _only_recorder = self.last_sync_number.lock();
         match self.record_live_files(db.path()) {
             // RocksDB has just replaced the manifest. The next call records the new one.
@@ -131,8 +132,8 @@ impl StateLedger {
 
     /// Syncs the current manifest and write-ahead log files, and records their lengths and checksums in the ledger.
     fn record_live_files(&self, directory: &Path) -> io::Result<()> {
-        let Some(manifest) = current_manifest(directory)? else { return Ok(()) };
-        self.record_file(&manifest)?;
+        let Some(manifest) = current_manifest_path(directory)? else { return Ok(()) };
+        self.sync_and_record_file(&manifest)?;
 
         let mut live_files = vec![manifest];
         for entry in fs::read_dir(directory)? {
@@ -140,7 +141,7 @@ impl StateLedger {
             if !is_wal(&path) {
                 continue;
             }
-            match self.record_file(&path) {
+            match self.sync_and_record_file(&path) {
                 Ok(()) => live_files.push(path),
                 // RocksDB has just deleted this file.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -149,16 +150,16 @@ impl StateLedger {
         }
 
         // Forget the files that RocksDB no longer uses, so that their absence is not taken for damage.
-        for file in self.ledger.files_in(directory) {
+        for file in self.ledger.synced_files_in(directory) {
             if !live_files.contains(&file.path) {
-                self.ledger.remove_entry(&file.path)?;
+                self.ledger.remove_file_entry(&file.path)?;
             }
         }
         Ok(())
     }
 
     /// Syncs a file that has grown, and records its new length and checksum in the ledger.
-    fn record_file(&self, path: &Path) -> io::Result<()> {
+    fn sync_and_record_file(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
         let bytes = file.metadata()?.len();
         let recorded_bytes = self.ledger.synced_bytes(path);
@@ -168,10 +169,10 @@ impl StateLedger {
 
         // The ledger must not name a new file before that name is durable.
         if recorded_bytes == 0 {
-            sync_parent(path)?;
+            sync_parent_directory(path)?;
         }
         file.sync_data()?;
-        self.ledger.record(path, &file, bytes)
+        self.ledger.record_synced_prefix(path, &file, bytes)
     }
 }
 
@@ -179,7 +180,7 @@ impl StateLedger {
 ///
 /// The crate `rocksdb` does not wrap this part of the C API.
 #[allow(unsafe_code)]
-pub(super) fn table_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError> {
+pub(super) fn sst_file_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError> {
     // SAFETY: `db` is open during the calls. Each object is destroyed once, after its last use. The indexes are below
     // the count, and the strings live as long as `files`.
     unsafe {

@@ -34,7 +34,7 @@ use super::{
     run::{RunIndex, RunTracker},
 };
 use crate::damage::{DamageSlot, Severity};
-use integrity::StateLedger;
+use integrity::RocksSyncRecorder;
 use reclaim::SpaceReclaimer;
 
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
@@ -68,7 +68,7 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 
 /// The size of the files that compactions of `data` write, as in TiKV. A wave of deletions moves through the keys, and
 /// each of its flushes has whole files rewritten. With RocksDB's 64 MiB, the same file is rewritten several times.
-const DATA_FILE_BYTES: u64 = 8 << 20;
+const TARGET_DATA_SST_BYTES: u64 = 8 << 20;
 
 /// The size of the sliding window, in records, in which a file's deletions are counted.
 const COMPACTION_WINDOW_RECORDS: usize = 16 << 10;
@@ -82,7 +82,7 @@ const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 const LEVEL_0_FILE_THRESHOLDS: (u64, u64) = (10, 20);
 /// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `soft_pending_compaction_bytes_limit`.
-const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
+const PENDING_COMPACTION_THRESHOLDS: (u64, u64) = (16 << 30, 64 << 30);
 
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
 /// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
@@ -116,14 +116,14 @@ const PROPERTY_METRICS: [(&str, &str, &str); 6] = [
 #[derive(Clone)]
 pub struct RocksEngine {
     db: Arc<DB>,
-    files: Arc<DiskFiles>,
-    scratch_files: Arc<AtomicU64>,
+    snapshot_files: Arc<DiskFiles>,
+    scratch_file_counter: Arc<AtomicU64>,
     observer: Arc<ObserverSlot>,
-    runs: Arc<RunTracker>,
+    run_lock_tracker: Arc<RunTracker>,
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
     unreadable_lock_range: Option<Arc<KeyRange>>,
-    reclaimer: Arc<SpaceReclaimer>,
-    ledger: Option<Arc<StateLedger>>,
+    space_reclaimer: Arc<SpaceReclaimer>,
+    sync_recorder: Option<Arc<RocksSyncRecorder>>,
     damage: Arc<DamageSlot>,
     /// The last field, so that the directory is unlocked only after `db` is released. A snapshot may still keep the
     /// database open.
@@ -154,7 +154,7 @@ impl RocksEngine {
         let directory_lock = super::lock_directory(directory)?;
         // Opening the database deletes files, so the check must come first.
         if let Some(ledger) = &ledger {
-            integrity::check_files(ledger, directory)?;
+            integrity::verify_manifest_and_wal(ledger, directory)?;
         }
 
         start_background_threads();
@@ -162,14 +162,14 @@ impl RocksEngine {
         let estimated_entry_bytes = 0;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, estimated_entry_bytes);
         let families = CF_NAMES.map(|(cf, name)| {
-            let mut family = family_options(cf, options.memtable_bytes, &cache);
+            let mut family = column_family_options(cf, options.memtable_bytes, &cache);
             family.set_disable_auto_compactions(damage.is_set());
             ColumnFamilyDescriptor::new(name, family)
         });
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
         // The ledger, a separate file that records each sync, shows whether recovery has lost synced writes.
-        let ledger = ledger.map(|ledger| StateLedger::open(&db, ledger)).transpose()?.map(Arc::new);
+        let ledger = ledger.map(|ledger| RocksSyncRecorder::open(&db, ledger)).transpose()?.map(Arc::new);
 
         // Temporary files of an earlier process are of no use.
         let scratch = directory.join(SCRATCH_DIRECTORY);
@@ -179,38 +179,38 @@ impl RocksEngine {
         fs::create_dir(&scratch).map_err(|e| file_error(&scratch, &e))?;
 
         let engine = RocksEngine {
-            runs: Arc::default(),
+            run_lock_tracker: Arc::default(),
             unreadable_lock_range: None,
             db: Arc::new(db),
-            scratch_files: Arc::default(),
+            scratch_file_counter: Arc::default(),
             observer: Arc::default(),
-            reclaimer: Arc::default(),
-            files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
-            ledger,
+            space_reclaimer: Arc::default(),
+            snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
+            sync_recorder: ledger,
             damage,
             _directory_lock: Arc::new(directory_lock),
         };
         // Rebuild the in-memory index of run locks. If a damaged block hides some, lock reads in their range must fail.
-        let unreadable_lock_range = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
+        let unreadable_lock_range = engine.run_lock_tracker.index_readable_runs(&*engine.snapshot())?.map(Arc::new);
         Ok(RocksEngine { unreadable_lock_range, ..engine })
     }
 
     /// Returns the checksums of the SST files, and brings those of RocksDB's other files up to date in the ledger.
     pub fn file_checksums(&self) -> Result<Vec<FileChecksum>, EngineError> {
-        self.record_files()?;
-        integrity::table_checksums(&self.db)
+        self.record_files_in_ledger()?;
+        integrity::sst_file_checksums(&self.db)
     }
 
-    fn record_files(&self) -> Result<(), EngineError> {
-        let Some(ledger) = &self.ledger else { return Ok(()) };
-        ledger.record_files(&self.db)
+    fn record_files_in_ledger(&self) -> Result<(), EngineError> {
+        let Some(ledger) = &self.sync_recorder else { return Ok(()) };
+        ledger.sync_and_record_files(&self.db)
     }
 
-    fn scratch_file(&self) -> PathBuf {
+    fn next_scratch_path(&self) -> PathBuf {
         self.db
             .path()
             .join(SCRATCH_DIRECTORY)
-            .join(format!("{}.sst", self.scratch_files.fetch_add(1, Ordering::Relaxed)))
+            .join(format!("{}.sst", self.scratch_file_counter.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// Ingests the files. RocksDB syncs them and takes ownership of them.
@@ -219,9 +219,9 @@ impl RocksEngine {
         options.set_move_files(true);
         self.db
             .ingest_external_file_cf_opts(self.cf_handle(cf)?, &options, paths)
-            .map_err(damage_reporter(&self.damage))?;
+            .map_err(damage_reporting_error_mapper(&self.damage))?;
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
-        self.record_files()
+        self.record_files_in_ledger()
     }
 
     /// Adds the deletion of `start..end` to `writes`. `earlier_ops` are the operations before it in the same batch.
@@ -233,7 +233,7 @@ impl RocksEngine {
         end: &[u8],
         earlier_ops: &[WriteOp],
     ) -> Result<(), EngineError> {
-        let range = start..end_key(end);
+        let range = start..explicit_end_key(end);
         if range.is_empty() {
             return Ok(());
         }
@@ -253,7 +253,7 @@ impl RocksEngine {
             }
         } else {
             writes.delete_range_cf(family, range.start, range.end);
-            self.reclaimer.note_range_deletion(cf);
+            self.space_reclaimer.note_range_deletion(cf);
         }
         Ok(())
     }
@@ -299,20 +299,20 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_wal_bytes_per_sync(1 << 20);
 
     db.set_max_open_files(options.open_files);
-    db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, log_message));
+    db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, forward_rocksdb_log));
     db.set_stats_dump_period_sec(0);
     db.set_paranoid_checks(true);
     db
 }
 
 /// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
-fn log_message(level: LogLevel, message: &str) {
+fn forward_rocksdb_log(level: LogLevel, message: &str) {
     /// RocksDB gives these notes as warnings for every healthy file that it ingests.
-    const HARMLESS_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
+    const HARMLESS_ROCKSDB_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
     let message = message.trim_end();
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-        LogLevel::Warn if !HARMLESS_WARNINGS.iter().any(|note| message.contains(note)) => {
+        LogLevel::Warn if !HARMLESS_ROCKSDB_WARNINGS.iter().any(|note| message.contains(note)) => {
             tracing::warn!(target: "rocksdb", "{message}");
         }
         _ => tracing::debug!(target: "rocksdb", "{message}"),
@@ -331,7 +331,7 @@ fn table_options() -> BlockBasedOptions {
 /// Returns the SST options for the column family `cf`. The Bloom filters of `data` index keys without their version
 /// suffix, and those of the other families index whole keys. With `None`, filters index both, so that the file can be
 /// ingested into any family.
-fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
+fn sst_file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
         options = options.get_options_from_string(DELAY_BOTTOMMOST_COMPACTION_OPTION).expect("RocksDB has the option");
@@ -357,13 +357,13 @@ fn key_prefix(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(GROUP_SUFFIX_LEN)]
 }
 
-fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
+fn column_family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     let mut table = table_options();
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
 
-    let mut family = file_options(table, Some(cf));
+    let mut family = sst_file_options(table, Some(cf));
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
     family.add_compact_on_deletion_collector_factory(
@@ -377,7 +377,7 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
             // Most reads are for rows that are not in the memtable, and a Bloom filter lets them skip it.
             family.set_memtable_prefix_bloom_ratio(0.02);
             family.set_write_buffer_size(memtable_bytes);
-            family.set_target_file_size_base(DATA_FILE_BYTES);
+            family.set_target_file_size_base(TARGET_DATA_SST_BYTES);
             // Nearly each flushed file spans all keys, so its compaction rewrites the whole first level.
             family.set_max_bytes_for_level_base(2 * memtable_bytes as u64);
         }
@@ -414,7 +414,7 @@ fn engine_error(error: rocksdb::Error) -> EngineError {
 }
 
 /// Reports `error` as damage if it is a failed checksum, and returns it.
-fn report_damage(damage: &DamageSlot, error: EngineError) -> EngineError {
+fn report_if_corruption(damage: &DamageSlot, error: EngineError) -> EngineError {
     if let EngineError::Corrupt(reason) = &error {
         damage.report(Severity::BadChecksum, reason);
     }
@@ -422,13 +422,13 @@ fn report_damage(damage: &DamageSlot, error: EngineError) -> EngineError {
 }
 
 /// Returns a function that converts an error of the open database, and reports it if it is damage.
-fn damage_reporter(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
-    move |error| report_damage(damage, engine_error(error))
+fn damage_reporting_error_mapper(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
+    move |error| report_if_corruption(damage, engine_error(error))
 }
 
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
 /// a key above all stored keys.
-fn end_key(end: &[u8]) -> &[u8] {
+fn explicit_end_key(end: &[u8]) -> &[u8] {
     const MAX_KEY: [u8; 16] = [0xff; 16];
     if end.is_empty() { &MAX_KEY } else { end }
 }
@@ -473,7 +473,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
 
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(self.runs.with_index(|runs| RocksSnapshot::new(self, runs)))
+        Arc::new(self.run_lock_tracker.with_index(|runs| RocksSnapshot::new(self, runs)))
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
@@ -491,15 +491,15 @@ impl Engine for RocksEngine {
 
         // The index may name too many runs, but never too few. So a run enters it before the write, and leaves after.
         self.observer.before_write(&batch.ops);
-        self.runs.before_write(&batch.ops);
-        self.db.write(writes).map_err(damage_reporter(&self.damage))?;
-        self.runs.after_write(&batch.ops);
+        self.run_lock_tracker.before_write(&batch.ops);
+        self.db.write(writes).map_err(damage_reporting_error_mapper(&self.damage))?;
+        self.run_lock_tracker.after_write(&batch.ops);
         self.observer.after_write(&batch.ops);
         Ok(())
     }
 
     fn run_tracker(&self) -> &RunTracker {
-        &self.runs
+        &self.run_lock_tracker
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -527,7 +527,7 @@ impl Engine for RocksEngine {
         };
 
         // RocksDB does not know about run locks, so their count comes from this engine's own index.
-        let values = vec![("lock", self.runs.with_index(|index| index.len() as u64))];
+        let values = vec![("lock", self.run_lock_tracker.with_index(|index| index.len() as u64))];
         let runs = super::Statistic {
             name: "run_locks",
             help: "Records that each lock many keys of a large transaction.",
@@ -539,7 +539,7 @@ impl Engine for RocksEngine {
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         let measures = [
             ("rocksdb.num-files-at-level0", LEVEL_0_FILE_THRESHOLDS),
-            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_BYTES),
+            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_THRESHOLDS),
         ];
 
         // Each measure is scaled to 0..=100 between its two thresholds. The worst of any column family counts.
@@ -554,14 +554,18 @@ impl Engine for RocksEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        match &self.ledger {
-            Some(ledger) => ledger.sync(&self.db).map_err(|error| report_damage(&self.damage, error)),
-            None => self.db.flush_wal(true).map_err(damage_reporter(&self.damage)),
+        match &self.sync_recorder {
+            Some(ledger) => ledger.sync_wal(&self.db).map_err(|error| report_if_corruption(&self.damage, error)),
+            None => self.db.flush_wal(true).map_err(damage_reporting_error_mapper(&self.damage)),
         }
     }
 
     fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
-        Ok(self.db.get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, end_key(end))]).iter().sum())
+        Ok(self
+            .db
+            .get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, explicit_end_key(end))])
+            .iter()
+            .sum())
     }
 
     fn files_version(&self) -> u64 {
@@ -570,19 +574,19 @@ impl Engine for RocksEngine {
     }
 
     fn reclaim_space(&self) -> Result<(), EngineError> {
-        self.reclaimer.flush_deletions(&self.db)
+        self.space_reclaimer.flush_memtable_tombstones(&self.db)
     }
 
     fn files(&self) -> &dyn Files {
-        &*self.files
+        &*self.snapshot_files
     }
 
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
-        self.files.create(folder)?;
-        let directory = self.files.path(folder);
+        self.snapshot_files.create(folder)?;
+        let directory = self.snapshot_files.path(folder);
         // No column family is given, so that the files have filters for any of them.
-        let options = file_options(table_options(), None);
-        parts::export(&*self.files, snapshot, range, folder, &mut |file| {
+        let options = sst_file_options(table_options(), None);
+        parts::export_range(&*self.snapshot_files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
             writer.open(directory.join(file)).map_err(engine_error)?;
             Ok(Box::new(SstFile(writer)))
@@ -590,7 +594,7 @@ impl Engine for RocksEngine {
     }
 
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
-        let directory = self.files.path(folder);
+        let directory = self.snapshot_files.path(folder);
         let mut links = Vec::new();
         for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
             let part = directory.join(part_name(index));
@@ -610,8 +614,8 @@ impl Engine for RocksEngine {
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
         // RocksDB writes an SST file only to a path, so it is built in a temporary file and read back.
-        let path = self.scratch_file();
-        let options = file_options(table_options(), Some(Cf::Data));
+        let path = self.next_scratch_path();
+        let options = sst_file_options(table_options(), Some(Cf::Data));
         let mut writer = SstFileWriter::create(&options);
         writer.open(&path).map_err(engine_error)?;
 
@@ -624,7 +628,7 @@ impl Engine for RocksEngine {
     }
 
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
-        let path = self.scratch_file();
+        let path = self.next_scratch_path();
         fs::write(&path, file).map_err(|e| file_error(&path, &e))?;
         self.ingest_files(cf, vec![path])
     }
@@ -646,7 +650,7 @@ impl PartWriter for SstFile<'_> {
 struct RocksSnapshot {
     // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
-    runs: RunIndex,
+    run_lock_index: RunIndex,
     unreadable_lock_range: Option<Arc<KeyRange>>,
     db: Arc<DB>,
     damage: Arc<DamageSlot>,
@@ -664,11 +668,11 @@ impl RocksSnapshot {
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        RocksSnapshot { snapshot, runs, unreadable_lock_range, db, damage }
+        RocksSnapshot { snapshot, run_lock_index: runs, unreadable_lock_range, db, damage }
     }
 
     /// Fails if a read of `cf` `touches` keys whose runs are unknown.
-    fn check_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
+    fn check_locks_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
         if cf == Cf::Lock && self.unreadable_lock_range.as_deref().is_some_and(touches) {
             return Err(EngineError::Corrupt("a block of locks is damaged".into()));
         }
@@ -686,20 +690,22 @@ impl RocksSnapshot {
 
 impl Snapshot for RocksSnapshot {
     fn runs(&self) -> &RunIndex {
-        &self.runs
+        &self.run_lock_index
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.check_readable(cf, |range| range.contains(key))?;
-        let value =
-            self.snapshot.get_pinned_cf(cf_handle(&self.db, cf)?, key).map_err(damage_reporter(&self.damage))?;
+        self.check_locks_readable(cf, |range| range.contains(key))?;
+        let value = self
+            .snapshot
+            .get_pinned_cf(cf_handle(&self.db, cf)?, key)
+            .map_err(damage_reporting_error_mapper(&self.damage))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         // Locks in a range with damaged run locks are unknown. The cursor then fails when it is moved.
         let overlaps = |range: &KeyRange| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some();
-        if let Err(error) = self.check_readable(cf, overlaps) {
+        if let Err(error) = self.check_locks_readable(cf, overlaps) {
             return Box::new(RocksCursor { iterator: Err(error), damage: &self.damage });
         }
 
@@ -730,7 +736,7 @@ impl<'a> RocksCursor<'a> {
         if iterator.valid() {
             return Ok(true);
         }
-        iterator.status().map_err(damage_reporter(self.damage))?;
+        iterator.status().map_err(damage_reporting_error_mapper(self.damage))?;
         Ok(false)
     }
 
@@ -785,7 +791,7 @@ mod tests {
     #[test]
     fn passes_the_contract() {
         let directories = std::cell::RefCell::new(Vec::new());
-        super::super::contract::check(&|| {
+        super::super::contract::run_contract_tests(&|| {
             let directory = tempfile::tempdir().unwrap();
             let engine = RocksEngine::open(directory.path(), small()).unwrap();
             directories.borrow_mut().push(directory);

@@ -17,9 +17,9 @@ const MIN_FILE_BYTES_TO_RECLAIM: u64 = 1 << 20;
 #[derive(Default)]
 struct ColumnFamilyState {
     /// The size of the family's files at the last check.
-    file_bytes: u64,
+    sst_bytes: u64,
     /// The number of tombstones in the memtable at the last check.
-    tombstones: u64,
+    memtable_tombstone_count: u64,
     has_range_tombstone: bool,
 }
 
@@ -27,10 +27,10 @@ impl ColumnFamilyState {
     /// Records the family's current numbers, and returns whether its memtable should be flushed.
     fn update_and_check_flush_due(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
         // Changing files mean that flushes or compactions are under way, which may free the space anyway.
-        let are_files_at_rest = file_bytes == self.file_bytes;
-        let new_tombstones = tombstones.saturating_sub(self.tombstones);
-        self.file_bytes = file_bytes;
-        self.tombstones = tombstones;
+        let are_files_at_rest = file_bytes == self.sst_bytes;
+        let new_tombstones = tombstones.saturating_sub(self.memtable_tombstone_count);
+        self.sst_bytes = file_bytes;
+        self.memtable_tombstone_count = tombstones;
         if !are_files_at_rest {
             return false;
         }
@@ -59,7 +59,7 @@ impl SpaceReclaimer {
     }
 
     /// Starts a flush of each family that has tombstones in memory, and the same files as at the last call.
-    pub(super) fn flush_deletions(&self, db: &DB) -> Result<(), EngineError> {
+    pub(super) fn flush_memtable_tombstones(&self, db: &DB) -> Result<(), EngineError> {
         for (cf, tombstones_min) in MIN_TOMBSTONES_TO_FLUSH {
             let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;

@@ -2,13 +2,13 @@
 
 use proto::Cf;
 
-use super::{Run, RunBounds, index::Layer, user_key};
+use super::{Run, RunBounds, index::DisjointRunLayer, user_key};
 use crate::engine::{Cursor, EngineError, Snapshot};
 
 /// Finds keys in the runs of a snapshot. It keeps the last run of each layer, so ascending keys are cheap.
 pub struct RunLookup<'a> {
     snapshot: &'a dyn Snapshot,
-    positions: Vec<LayerPosition<'a>>,
+    layer_positions: Vec<LayerPosition<'a>>,
     last_key: Vec<u8>,
 }
 
@@ -16,10 +16,10 @@ pub struct RunLookup<'a> {
 #[derive(Default)]
 struct LayerPosition<'a> {
     /// The layer has no entry from the last key up to this one.
-    gap_end: Vec<u8>,
+    gap_end_key: Vec<u8>,
     /// The first run whose key lies above the last key, if it is known.
-    bounds: Option<RunBounds<'a>>,
-    run: Option<Run>,
+    next_run_bounds: Option<RunBounds<'a>>,
+    cached_run: Option<Run>,
 }
 
 impl<'a> RunLookup<'a> {
@@ -28,27 +28,29 @@ impl<'a> RunLookup<'a> {
         RunLookup {
             snapshot,
             last_key: Vec::new(),
-            positions: snapshot.runs().layers().iter().map(|_| LayerPosition::default()).collect(),
+            layer_positions: snapshot.runs().layers().iter().map(|_| LayerPosition::default()).collect(),
         }
     }
 
     /// Returns the run that has an entry for `key`, and the entry's position.
     pub fn find(&mut self, key: &[u8]) -> Result<Option<(&Run, usize)>, EngineError> {
-        if self.positions.is_empty() {
+        if self.layer_positions.is_empty() {
             return Ok(None);
         }
 
         // The positions hold only for ascending keys.
         if *key < *self.last_key {
-            for position in &mut self.positions {
-                position.gap_end.clear();
-                position.bounds = None;
+            for position in &mut self.layer_positions {
+                position.gap_end_key.clear();
+                position.next_run_bounds = None;
             }
         }
         key.clone_into(&mut self.last_key);
 
         // A layer is a set of runs that do not overlap, so at most one run of each layer can hold the key.
-        for (layer_index, LayerPosition { gap_end, bounds, run }) in self.positions.iter_mut().enumerate() {
+        for (layer_index, LayerPosition { gap_end_key: gap_end, next_run_bounds: bounds, cached_run: run }) in
+            self.layer_positions.iter_mut().enumerate()
+        {
             if *key < **gap_end {
                 continue;
             }
@@ -91,27 +93,28 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
     }
 
     // Each layer, a set of runs that do not overlap, gets its own cursor. They are merged with the single records.
-    let layer_cursor = |layer| LayerCursor { snapshot, layer, run: None, entry: None, key: Vec::new() };
+    let layer_cursor =
+        |layer| LayerCursor { snapshot, layer, current_run: None, entry_index: None, current_key: Vec::new() };
     Box::new(MergingCursor {
-        records,
-        has_record: false,
-        layers: snapshot.runs().layers_in(lower, upper).map(layer_cursor).collect(),
-        lower: lower.to_vec(),
-        upper: (!upper.is_empty()).then(|| upper.to_vec()),
+        record_cursor: records,
+        is_record_cursor_valid: false,
+        layer_cursors: snapshot.runs().layers_overlapping(lower, upper).map(layer_cursor).collect(),
+        lower_bound: lower.to_vec(),
+        upper_bound: (!upper.is_empty()).then(|| upper.to_vec()),
         is_forward: true,
-        source: None,
-        value: Vec::new(),
+        current_source: None,
+        current_value: Vec::new(),
     })
 }
 
 /// A cursor over the entries of one layer.
 struct LayerCursor<'a> {
     snapshot: &'a dyn Snapshot,
-    layer: &'a Layer,
-    run: Option<Run>,
-    /// The position of the current entry in `run`; `None` at the end.
-    entry: Option<usize>,
-    key: Vec<u8>,
+    layer: &'a DisjointRunLayer,
+    current_run: Option<Run>,
+    /// The position of the current entry in `current_run`; `None` at the end.
+    entry_index: Option<usize>,
+    current_key: Vec<u8>,
 }
 
 impl LayerCursor<'_> {
@@ -121,13 +124,13 @@ impl LayerCursor<'_> {
         runs: impl Iterator<Item = RunBounds<'r>>,
         choose: impl Fn(&Run) -> Option<usize>,
     ) -> Result<(), EngineError> {
-        self.entry = None;
+        self.entry_index = None;
         for bounds in runs {
-            if let Some(run) = read_run_cached(self.snapshot, bounds, &mut self.run)?
+            if let Some(run) = read_run_cached(self.snapshot, bounds, &mut self.current_run)?
                 && let Some(entry) = choose(run).filter(|entry| *entry < run.entry_count())
             {
-                self.entry = Some(entry);
-                run.key_into(entry, &mut self.key);
+                self.entry_index = Some(entry);
+                run.key_into(entry, &mut self.current_key);
                 break;
             }
         }
@@ -148,58 +151,62 @@ impl LayerCursor<'_> {
 
     /// Moves to the next or previous entry, which may lie in the neighbouring run.
     fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {
-        let (Some(run), Some(entry)) = (&self.run, self.entry) else { return Ok(()) };
+        let (Some(run), Some(entry)) = (&self.current_run, self.entry_index) else { return Ok(()) };
         let next = if is_forward { entry.checked_add(1) } else { entry.checked_sub(1) };
         match next.filter(|next| *next < run.entry_count()) {
             Some(next) => {
-                self.entry = Some(next);
-                run.key_into(next, &mut self.key);
+                self.entry_index = Some(next);
+                run.key_into(next, &mut self.current_key);
             }
-            None if is_forward => self.seek(&successor(&self.key))?,
-            None => self.seek_below(Some(&self.key.clone()))?,
+            None if is_forward => self.seek(&successor_key(&self.current_key))?,
+            None => self.seek_below(Some(&self.current_key.clone()))?,
         }
         Ok(())
     }
 }
 
-fn successor(key: &[u8]) -> Vec<u8> {
+fn successor_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
 /// Where the current record of a [`MergingCursor`] comes from.
 #[derive(Clone, Copy)]
-enum Source {
+enum CursorSource {
     Records,
     Layer(usize),
 }
 
 /// Merges the single records with the layers. No key is in two of them.
 struct MergingCursor<'a> {
-    records: Box<dyn Cursor + 'a>,
-    has_record: bool,
-    layers: Vec<LayerCursor<'a>>,
-    lower: Vec<u8>,
-    upper: Option<Vec<u8>>,
+    record_cursor: Box<dyn Cursor + 'a>,
+    is_record_cursor_valid: bool,
+    layer_cursors: Vec<LayerCursor<'a>>,
+    lower_bound: Vec<u8>,
+    upper_bound: Option<Vec<u8>>,
     is_forward: bool,
-    source: Option<Source>,
-    value: Vec<u8>,
+    current_source: Option<CursorSource>,
+    current_value: Vec<u8>,
 }
 
 impl MergingCursor<'_> {
-    /// Chooses the source with the nearest key. `records` passes a run only then, so that it reads no distant runs.
-    fn choose_source(&mut self) -> Result<bool, EngineError> {
+    /// Chooses the source with the nearest key. `record_cursor` passes a run only then, so that it reads no distant
+    /// runs.
+    fn select_nearest_source(&mut self) -> Result<bool, EngineError> {
         loop {
-            self.source = self.nearest_source();
+            self.current_source = self.nearest_source();
 
-            match self.source {
+            match self.current_source {
                 // A run's own record is skipped, because a layer shows its entries.
-                Some(Source::Records) if user_key(self.records.key(), self.records.value()).is_some() => {
-                    self.step_source()?
-                }
-                Some(Source::Layer(layer_index))
-                    if let LayerCursor { run: Some(run), entry: Some(entry), .. } = &self.layers[layer_index] =>
+                Some(CursorSource::Records)
+                    if user_key(self.record_cursor.key(), self.record_cursor.value()).is_some() =>
                 {
-                    run.value_into(*entry, &mut self.value);
+                    self.advance_current_source()?
+                }
+                Some(CursorSource::Layer(layer_index))
+                    if let LayerCursor { current_run: Some(run), entry_index: Some(entry), .. } =
+                        &self.layer_cursors[layer_index] =>
+                {
+                    run.value_into(*entry, &mut self.current_value);
                     return Ok(true);
                 }
                 source => return Ok(source.is_some()),
@@ -208,19 +215,27 @@ impl MergingCursor<'_> {
     }
 
     /// Returns the source whose current key comes first in the cursor's direction.
-    fn nearest_source(&self) -> Option<Source> {
-        let is_inside = |key: &Vec<u8>| *key >= self.lower && self.upper.as_ref().is_none_or(|upper| key < upper);
-        let layers = self.layers.iter().enumerate().filter(|(_, layer)| layer.entry.is_some() && is_inside(&layer.key));
-        let record = self.has_record.then(|| (Source::Records, self.records.key()));
-        let heads = layers.map(|(layer_index, layer)| (Source::Layer(layer_index), &layer.key[..])).chain(record);
+    fn nearest_source(&self) -> Option<CursorSource> {
+        let is_inside =
+            |key: &Vec<u8>| *key >= self.lower_bound && self.upper_bound.as_ref().is_none_or(|upper| key < upper);
+        let layers = self
+            .layer_cursors
+            .iter()
+            .enumerate()
+            .filter(|(_, layer)| layer.entry_index.is_some() && is_inside(&layer.current_key));
+        let record = self.is_record_cursor_valid.then(|| (CursorSource::Records, self.record_cursor.key()));
+        let heads =
+            layers.map(|(layer_index, layer)| (CursorSource::Layer(layer_index), &layer.current_key[..])).chain(record);
         heads.reduce(|a, b| if (a.1 < b.1) == self.is_forward { a } else { b }).map(|(source, _)| source)
     }
 
-    fn step_source(&mut self) -> Result<(), EngineError> {
-        match self.source {
-            Some(Source::Layer(layer_index)) => self.layers[layer_index].step(self.is_forward)?,
-            Some(Source::Records) if self.is_forward => self.has_record = self.records.next()?,
-            Some(Source::Records) => self.has_record = self.records.prev()?,
+    fn advance_current_source(&mut self) -> Result<(), EngineError> {
+        match self.current_source {
+            Some(CursorSource::Layer(layer_index)) => self.layer_cursors[layer_index].step(self.is_forward)?,
+            Some(CursorSource::Records) if self.is_forward => {
+                self.is_record_cursor_valid = self.record_cursor.next()?
+            }
+            Some(CursorSource::Records) => self.is_record_cursor_valid = self.record_cursor.prev()?,
             None => {}
         }
         Ok(())
@@ -229,7 +244,7 @@ impl MergingCursor<'_> {
     /// Moves to the next or previous record. Returns whether there is one.
     fn step(&mut self, is_forward: bool) -> Result<bool, EngineError> {
         // To turn around, all sources must first move to the other side of the current key.
-        if self.source.is_some() && self.is_forward != is_forward {
+        if self.current_source.is_some() && self.is_forward != is_forward {
             let key = self.key().to_vec();
             if is_forward {
                 self.seek(&key)?;
@@ -237,34 +252,34 @@ impl MergingCursor<'_> {
                 self.seek_for_prev(&key)?;
             }
         }
-        self.step_source()?;
-        self.choose_source()
+        self.advance_current_source()?;
+        self.select_nearest_source()
     }
 
     fn seek_layers_below(&mut self, key: Option<&[u8]>) -> Result<bool, EngineError> {
-        let end = key.into_iter().chain(self.upper.as_deref()).min();
-        for layer in &mut self.layers {
+        let end = key.into_iter().chain(self.upper_bound.as_deref()).min();
+        for layer in &mut self.layer_cursors {
             layer.seek_below(end)?;
         }
         self.is_forward = false;
-        self.choose_source()
+        self.select_nearest_source()
     }
 }
 
 impl Cursor for MergingCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        let key = key.max(&self.lower);
-        self.has_record = self.records.seek(key)?;
+        let key = key.max(&self.lower_bound);
+        self.is_record_cursor_valid = self.record_cursor.seek(key)?;
         self.is_forward = true;
-        for layer in &mut self.layers {
+        for layer in &mut self.layer_cursors {
             layer.seek(key)?;
         }
-        self.choose_source()
+        self.select_nearest_source()
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.has_record = self.records.seek_for_prev(key)?;
-        self.seek_layers_below(Some(&successor(key)))
+        self.is_record_cursor_valid = self.record_cursor.seek_for_prev(key)?;
+        self.seek_layers_below(Some(&successor_key(key)))
     }
 
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
@@ -272,7 +287,7 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.has_record = self.records.seek_to_last()?;
+        self.is_record_cursor_valid = self.record_cursor.seek_to_last()?;
         self.seek_layers_below(None)
     }
 
@@ -287,14 +302,18 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn key(&self) -> &[u8] {
-        if let Some(Source::Layer(layer_index)) = self.source {
-            &self.layers[layer_index].key
+        if let Some(CursorSource::Layer(layer_index)) = self.current_source {
+            &self.layer_cursors[layer_index].current_key
         } else {
-            self.records.key()
+            self.record_cursor.key()
         }
     }
 
     fn value(&self) -> &[u8] {
-        if let Some(Source::Layer(_)) = self.source { &self.value } else { self.records.value() }
+        if let Some(CursorSource::Layer(_)) = self.current_source {
+            &self.current_value
+        } else {
+            self.record_cursor.value()
+        }
     }
 }

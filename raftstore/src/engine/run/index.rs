@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{Cf, KeyRange};
 
-use super::{Run, malformed, user_key};
+use super::{Run, malformed_run_error, user_key};
 use crate::engine::{EngineError, Snapshot, WriteOp};
 
 /// Where a run's entries lie.
@@ -23,16 +23,19 @@ pub struct RunBounds<'a> {
 
 /// The first keys of runs that do not overlap, by the runs' keys. Copies share their entries.
 #[derive(Clone, Default)]
-pub(super) struct Layer(immutable_chunkmap::map::Map<Bytes, Bytes, 32>);
+pub(super) struct DisjointRunLayer(immutable_chunkmap::map::Map<Bytes, Bytes, 32>);
 
-impl Layer {
-    fn range(&self, bounds: (Bound<Bytes>, Bound<Bytes>)) -> impl DoubleEndedIterator<Item = RunBounds<'_>> {
+impl DisjointRunLayer {
+    fn runs_in_key_range(
+        &self,
+        bounds: (Bound<Bytes>, Bound<Bytes>),
+    ) -> impl DoubleEndedIterator<Item = RunBounds<'_>> {
         self.0.range::<Bytes, _>(bounds).map(|(key, first)| RunBounds { first, key })
     }
 
     /// The runs whose keys lie above `key`, in ascending order.
     pub(super) fn runs_above<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
-        self.range((Bound::Excluded(Bytes::copy_from_slice(key)), Bound::Unbounded))
+        self.runs_in_key_range((Bound::Excluded(Bytes::copy_from_slice(key)), Bound::Unbounded))
     }
 
     /// The runs that begin at or below `key`, in descending order. `None` is above all keys.
@@ -43,17 +46,17 @@ impl Layer {
             Some((_, run)) => Bound::Excluded(run.key.clone()),
             None => Bound::Unbounded,
         };
-        self.range((Bound::Unbounded, end)).rev()
+        self.runs_in_key_range((Bound::Unbounded, end)).rev()
     }
 
-    fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
+    fn overlapping_runs<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
         self.runs_above(start).take_while(move |run| end.is_empty() || **run.first < *end)
     }
 }
 
 /// The bounds of the runs of one engine snapshot. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct RunIndex(Option<Arc<Vec<Layer>>>);
+pub struct RunIndex(Option<Arc<Vec<DisjointRunLayer>>>);
 
 impl RunIndex {
     /// Returns whether there is no run.
@@ -66,22 +69,26 @@ impl RunIndex {
         self.layers().iter().map(|layer| layer.0.len()).sum()
     }
 
-    pub(super) fn layers(&self) -> &[Layer] {
+    pub(super) fn layers(&self) -> &[DisjointRunLayer] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn layers_in<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &'a Layer> {
-        self.layers().iter().filter(move |layer| layer.overlapping(start, end).next().is_some())
+    pub(super) fn layers_overlapping<'a>(
+        &'a self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = &'a DisjointRunLayer> {
+        self.layers().iter().filter(move |layer| layer.overlapping_runs(start, end).next().is_some())
     }
 
     /// The runs that may have entries in `start..end`, in no particular order. An empty `end` is above all keys.
     pub fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
-        self.layers().iter().flat_map(move |layer| layer.overlapping(start, end))
+        self.layers().iter().flat_map(move |layer| layer.overlapping_runs(start, end))
     }
 
     /// An upper bound of the number of runs that span any one key of `start..end`.
     pub fn depth(&self, start: &[u8], end: &[u8]) -> usize {
-        self.layers_in(start, end).count()
+        self.layers_overlapping(start, end).count()
     }
 
     fn first_key_of(&self, run_key: &Bytes) -> Option<&Bytes> {
@@ -97,10 +104,10 @@ impl RunIndex {
 
         // The run goes into the first layer in which it overlaps no other, or else into a new one.
         let layers = Arc::make_mut(self.0.get_or_insert_default());
-        let free_layer = layers.iter().position(|layer| layer.overlapping(&first, run_key).next().is_none());
+        let free_layer = layers.iter().position(|layer| layer.overlapping_runs(&first, run_key).next().is_none());
         let layer_index = free_layer.unwrap_or(layers.len());
         if layer_index == layers.len() {
-            layers.push(Layer::default());
+            layers.push(DisjointRunLayer::default());
         }
         // The key is copied, or it would keep its whole log entry in memory.
         layers[layer_index].0.insert_cow(Bytes::copy_from_slice(run_key), first);
@@ -167,18 +174,18 @@ impl RunTracker {
     }
 
     /// Adds the runs of `range`, which have reached the engine without a write: before a start, or in ingested files.
-    pub(crate) fn load(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<(), EngineError> {
+    pub(crate) fn index_runs_in_range(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<(), EngineError> {
         let is_forward = true;
-        self.scan(snapshot, range, is_forward, &mut Vec::new())
+        self.scan_runs_into_index(snapshot, range, is_forward, &mut Vec::new())
     }
 
     /// Adds all runs that can be read. If a block is damaged, returns the keys that unknown runs may span.
-    pub(crate) fn load_around_damage(&self, snapshot: &dyn Snapshot) -> Result<Option<KeyRange>, EngineError> {
+    pub(crate) fn index_readable_runs(&self, snapshot: &dyn Snapshot) -> Result<Option<KeyRange>, EngineError> {
         // Scan from both ends up to the damage. A scan that reaches the other end has found none.
         let mut below = Vec::new();
         let mut above = Vec::new();
         for (is_forward, last_key) in [(true, &mut below), (false, &mut above)] {
-            match self.scan(snapshot, &KeyRange::default(), is_forward, last_key) {
+            match self.scan_runs_into_index(snapshot, &KeyRange::default(), is_forward, last_key) {
                 Err(EngineError::Corrupt(_)) => {}
                 result => return result.map(|()| None),
             }
@@ -190,7 +197,7 @@ impl RunTracker {
     }
 
     /// Adds the runs stored in `range` to the index. `last_key` gets the last key that was read, even after an error.
-    fn scan(
+    fn scan_runs_into_index(
         &self,
         snapshot: &dyn Snapshot,
         range: &KeyRange,
@@ -204,7 +211,7 @@ impl RunTracker {
             if user_key(cursor.key(), cursor.value()).is_some() {
                 let key = Bytes::copy_from_slice(cursor.key());
                 let record = Bytes::copy_from_slice(cursor.value());
-                let run = Run::parse(&key, &record).ok_or_else(malformed)?;
+                let run = Run::parse(&key, &record).ok_or_else(malformed_run_error)?;
                 self.0.write().insert(&key, run.first_key());
             }
             cursor.key().clone_into(last_key);

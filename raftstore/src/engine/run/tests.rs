@@ -19,8 +19,8 @@ fn put(run: Run) -> WriteOp {
     WriteOp::Put(Cf::Lock, run.key, run.record)
 }
 
-/// Writes group 0 singly, and each other group as runs of `run_len` entries that are then cut at `border`.
-fn fill(engine: &MemoryEngine, records: &BTreeMap<u16, (u8, Vec<u8>)>, run_len: usize, border: Bytes) {
+/// Writes group 0 singly, and each other group as runs of `run_len` entries that are then cut at `boundary`.
+fn fill(engine: &MemoryEngine, records: &BTreeMap<u16, (u8, Vec<u8>)>, run_len: usize, boundary: Bytes) {
     for group in 0..4 {
         let members =
             Vec::from_iter(records.iter().filter(|(_, (of, _))| *of == group).map(|(n, (_, v))| (key(*n), v)));
@@ -34,7 +34,7 @@ fn fill(engine: &MemoryEngine, records: &BTreeMap<u16, (u8, Vec<u8>)>, run_len: 
             }
             let run = pack([group; ID_LEN], b"h", &Vec::from_iter(chunk.iter().map(|(k, v)| [&k[..], v]))).unwrap();
             write(engine, [put(run.clone())]);
-            let pieces = run.cut(std::slice::from_ref(&border)).into_iter().map(put);
+            let pieces = run.cut(std::slice::from_ref(&boundary)).into_iter().map(put);
             write(engine, [WriteOp::Delete(Cf::Lock, run.key)].into_iter().chain(pieces));
         }
     }
@@ -45,15 +45,15 @@ proptest! {
     fn runs_read_like_single_records(
         records in prop::collection::btree_map(0..600u16, (0..4u8, prop::collection::vec(0..2u8, 0..4)), 0..400),
         run_len in 1..9usize,
-        (border, lower, upper) in (0..600u16, 0..300u16, prop::option::of(300..600u16)),
+        (boundary, lower, upper) in (0..600u16, 0..300u16, prop::option::of(300..600u16)),
         removals in prop::collection::vec(0..600u16, 0..30),
         moves in prop::collection::vec((0..12u8, 0..600u16), 0..100),
         restarts: bool,
     ) {
         let engine = MemoryEngine::crashable();
         let model = MemoryEngine::new();
-        fill(&engine, &records, run_len, key(border));
-        fill(&model, &records.into_iter().map(|(n, (_, value))| (n, (0, value))).collect(), 1, key(border));
+        fill(&engine, &records, run_len, key(boundary));
+        fill(&model, &records.into_iter().map(|(n, (_, value))| (n, (0, value))).collect(), 1, key(boundary));
         for key in removals.into_iter().map(key) {
             let run = RunLookup::new(&*engine.snapshot()).find(&key).unwrap().map(|(run, _)| run.clone()); write(&engine, [WriteOp::Delete(Cf::Lock, key.clone())]); write(&engine, run.iter().flat_map(|run| run.dissolve(std::slice::from_ref(&key))));
             write(&model, [WriteOp::Delete(Cf::Lock, key)]);
