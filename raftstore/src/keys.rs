@@ -5,8 +5,7 @@
 //!   key                                   value
 //!   'R' region u64                        1u8 ‖ wire::Region (protobuf)      region state: range, epoch, peers
 //!   'A' region u64                        1u8 ‖ index u64 ‖ term u64 ‖ commit u64    apply state
-//!   'T' region u64                        1u8 ‖ peer u64 ‖ conf_ver u64 ‖ version u64   tombstone of a destroyed
-//! replica
+//!   'T' region u64                        1u8 ‖ peer u64 ‖ conf_ver u64 ‖ version u64   tombstone of a destroyed replica
 //!                                         [‖ target u64 ‖ version u64]        of a region that was merged into another
 //!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  the region's merge state, if it has one
 //!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being installed

@@ -2,8 +2,7 @@
 //! replica hashes its data.
 //!
 //! ```text
-//!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot
-//! there
+//!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot there
 //!                                             │ off the store loop
 //!                                             ▼
 //!                                          Tree: hashes of the region's state, by key range ── kept by id
