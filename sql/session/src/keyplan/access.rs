@@ -31,7 +31,7 @@ pub struct KeyValue {
     scalar: Scalar,
     /// The column's type.
     column_type: PgType,
-    comparison: Comparison,
+    comparison: ComparisonKind,
     /// The cast of the value to the key column's type; needed only between integer types of different widths.
     cast: Option<Box<Function>>,
 }
@@ -45,7 +45,7 @@ impl KeyValue {
             (Datum::Null, _) => Ok(FittedValue::Nothing),
             (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.column_type)) {
                 // No key equals a number that has more digits than a key can hold.
-                Err(_) if self.comparison == Comparison::Equal => Ok(FittedValue::Nothing),
+                Err(_) if self.comparison == ComparisonKind::Equal => Ok(FittedValue::Nothing),
                 narrow => Ok(FittedValue::Value(Datum::Numeric(narrow?))),
             },
             (Datum::Text(text), _) if self.column_type == PgType::Bpchar => {
@@ -68,7 +68,7 @@ impl KeyValue {
 
 /// How a condition compares a key column with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Comparison {
+enum ComparisonKind {
     Equal,
     Above { inclusive: bool },
     Below { inclusive: bool },
@@ -115,9 +115,9 @@ pub struct Selection {
 /// The conditions on one key column.
 #[derive(Default)]
 struct ColumnBounds {
-    equal: Option<Vec<KeyValue>>,
-    low: Option<Bound>,
-    high: Option<Bound>,
+    equal_values: Option<Vec<KeyValue>>,
+    lower_bound: Option<Bound>,
+    upper_bound: Option<Bound>,
 }
 
 /// Splits a WHERE clause into a key access and a filter. Returns a `CompileError` if a part of it does not compile.
@@ -131,7 +131,7 @@ pub fn select(
         collect_conjuncts(selection, &mut conjuncts);
     }
 
-    let primary = primary_key_selection(compiler, table, &conjuncts);
+    let primary = select_by_primary_key(compiler, table, &conjuncts);
     // The number of equalities on the primary key, or `None` if the key does not narrow the read.
     let key_equalities = match &primary {
         Ok(Selection { access: Access::Points(_), .. }) | Err(CompileError::Error(_)) => return primary,
@@ -152,7 +152,7 @@ pub fn select(
         Access::Points(_) => true,
         Access::Range { prefix, .. } => key_equalities.is_none_or(|count| prefix.len() > count),
     };
-    match index_selection(compiler, table, &conjuncts) {
+    match select_by_best_index(compiler, table, &conjuncts) {
         Ok(Some(secondary)) if is_narrower(&secondary.access) => {
             Ok(Selection { replaces_key_range: key_equalities.is_some(), ..secondary })
         }
@@ -162,7 +162,7 @@ pub fn select(
 }
 
 /// Turns the conditions on the primary key into a key access, and the other conditions into a filter.
-fn primary_key_selection(
+fn select_by_primary_key(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
@@ -170,13 +170,13 @@ fn primary_key_selection(
     let mut bounds: Vec<ColumnBounds> = table.key.iter().map(|_| ColumnBounds::default()).collect();
     let mut filters: Vec<Scalar> = Vec::new();
     for conjunct in conjuncts {
-        if !record_bounds(compiler, table, &table.key, conjunct, &mut bounds)? {
+        if !try_add_key_condition(compiler, table, &table.key, conjunct, &mut bounds)? {
             filters.push(compile_filter(compiler, conjunct)?);
         }
     }
 
     let access = primary_key_access(bounds)?;
-    if spans_shards(&access, table.hash_shards) {
+    if scans_all_hash_shards(&access, table.hash_shards) {
         return Err(CompileError::Unknown);
     }
 
@@ -186,7 +186,7 @@ fn primary_key_selection(
 
 /// Returns whether the access is a range over all shards of a hash-sharded index. Only the general executor can read
 /// such a range.
-fn spans_shards(access: &Access, hash_shards: u8) -> bool {
+fn scans_all_hash_shards(access: &Access, hash_shards: u8) -> bool {
     hash_shards > 0 && matches!(access, Access::Range { prefix, .. } if prefix.is_empty())
 }
 
@@ -200,7 +200,7 @@ fn compile_filter(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar
 
 /// Chooses the secondary index that best fits the WHERE conditions, if any does. The returned filter still contains all
 /// conditions, including those that the index serves.
-fn index_selection(
+fn select_by_best_index(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
@@ -211,12 +211,14 @@ fn index_selection(
         let mut bounds: Vec<ColumnBounds> = key.iter().map(|_| ColumnBounds::default()).collect();
         let mut filters = Vec::with_capacity(conjuncts.len());
         for conjunct in conjuncts {
-            record_bounds(compiler, table, &key, conjunct, &mut bounds)?;
+            try_add_key_condition(compiler, table, &key, conjunct, &mut bounds)?;
             filters.push(compile_filter(compiler, conjunct)?);
         }
 
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
-        if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank) {
+        if !scans_all_hash_shards(&access, index.hash_shards)
+            && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank)
+        {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
             best = Some((rank, Selection { index: Some(index_position), access, filter, replaces_key_range: false }));
         }
@@ -229,23 +231,23 @@ fn index_selection(
 ///
 /// Also returns a rank, higher for a better index: (is a point lookup, equality columns, range bounds).
 fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
-    let has_one_value = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
+    let has_one_value = |column: &ColumnBounds| column.equal_values.as_ref().is_some_and(|values| values.len() == 1);
     let width = bounds.len();
     let prefix_len = bounds.iter().take_while(|column| has_one_value(column)).count();
     let mut bounds = bounds.into_iter();
     let prefix: Vec<KeyValue> =
-        bounds.by_ref().take(prefix_len).flat_map(|column| column.equal.unwrap_or_default()).collect();
+        bounds.by_ref().take(prefix_len).flat_map(|column| column.equal_values.unwrap_or_default()).collect();
 
     if prefix_len == width && unique {
         return Some(((true, prefix_len, 0), Access::Points([prefix].into())));
     }
 
     let next = bounds.next().unwrap_or_default();
-    let bound_count = usize::from(next.low.is_some()) + usize::from(next.high.is_some());
+    let bound_count = usize::from(next.lower_bound.is_some()) + usize::from(next.upper_bound.is_some());
     if prefix_len == 0 && bound_count < 2 {
         return None;
     }
-    Some(((false, prefix_len, bound_count), Access::Range { prefix, low: next.low, high: next.high }))
+    Some(((false, prefix_len, bound_count), Access::Range { prefix, low: next.lower_bound, high: next.upper_bound }))
 }
 
 fn collect_conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
@@ -261,7 +263,7 @@ fn collect_conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
 
 /// If one AND-ed condition of a WHERE clause restricts a key column, records it in `bounds`. Otherwise returns `false`,
 /// and the condition must be applied as a row filter.
-fn record_bounds(
+fn try_add_key_condition(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     key: &[usize],
@@ -271,22 +273,22 @@ fn record_bounds(
     match conjunct {
         Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINT_KEYS => {
             let column = compiler.expr(expr)?;
-            let Some(at) = key_column(key, &column) else { return Err(CompileError::Unknown) };
+            let Some(at) = key_column_position(key, &column) else { return Err(CompileError::Unknown) };
             // Compiling `column = item` gives each item the type that it has in the comparison.
             let mut values = Vec::with_capacity(list.len());
             for item in list {
                 let equality =
                     Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
-                let Some((_, value)) = column_comparison(table, key, &compiler.expr(&equality)?.scalar)? else {
+                let Some((_, value)) = as_key_comparison(table, key, &compiler.expr(&equality)?.scalar)? else {
                     return Err(CompileError::Unknown);
                 };
                 values.push(value);
             }
 
-            if bounds[at].equal.is_some() {
+            if bounds[at].equal_values.is_some() {
                 return Err(CompileError::Unknown);
             }
-            bounds[at].equal = Some(values);
+            bounds[at].equal_values = Some(values);
             Ok(true)
         }
         Expr::BinaryOp { .. } | Expr::Between { .. } => {
@@ -297,7 +299,7 @@ fn record_bounds(
                 other => vec![other],
             };
             let comparisons: Option<Vec<_>> =
-                parts.iter().map(|part| column_comparison(table, key, part)).collect::<Result<_, _>>()?;
+                parts.iter().map(|part| as_key_comparison(table, key, part)).collect::<Result<_, _>>()?;
             let Some(comparisons) = comparisons else { return Ok(false) };
 
             // Each column can contribute one equality, one lower bound and one upper bound to the key range. A
@@ -305,9 +307,9 @@ fn record_bounds(
             let is_already_bounded = |(at, value): &(usize, KeyValue)| {
                 let column_bounds = &bounds[*at];
                 match value.comparison {
-                    Comparison::Equal => column_bounds.equal.is_some(),
-                    Comparison::Above { .. } => column_bounds.low.is_some(),
-                    Comparison::Below { .. } => column_bounds.high.is_some(),
+                    ComparisonKind::Equal => column_bounds.equal_values.is_some(),
+                    ComparisonKind::Above { .. } => column_bounds.lower_bound.is_some(),
+                    ComparisonKind::Below { .. } => column_bounds.upper_bound.is_some(),
                 }
             };
             if comparisons.iter().any(is_already_bounded) {
@@ -316,9 +318,9 @@ fn record_bounds(
 
             for (at, value) in comparisons {
                 match value.comparison {
-                    Comparison::Equal => bounds[at].equal = Some(vec![value]),
-                    Comparison::Above { inclusive } => bounds[at].low = Some(Bound { value, inclusive }),
-                    Comparison::Below { inclusive } => bounds[at].high = Some(Bound { value, inclusive }),
+                    ComparisonKind::Equal => bounds[at].equal_values = Some(vec![value]),
+                    ComparisonKind::Above { inclusive } => bounds[at].lower_bound = Some(Bound { value, inclusive }),
+                    ComparisonKind::Below { inclusive } => bounds[at].upper_bound = Some(Bound { value, inclusive }),
                 }
             }
             Ok(true)
@@ -328,14 +330,14 @@ fn record_bounds(
 }
 
 /// Returns the position in `key` of the column that `expr` is; `None` if it is no key column.
-fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
+fn key_column_position(key: &[usize], expr: &TypedScalar) -> Option<usize> {
     let Scalar::Column(column) = expr.scalar else { return None };
     key.iter().position(|at| *at == column)
 }
 
 /// If `scalar` compares a key column with a constant, returns the column's position in the key and the comparison.
 /// Fails with `CompileError::Unknown` if only the general executor can encode keys of the column's type.
-fn column_comparison(
+fn as_key_comparison(
     table: &TableDescriptor,
     key: &[usize],
     scalar: &Scalar,
@@ -353,9 +355,9 @@ fn column_comparison(
     let inclusive = operator.name().ends_with('=');
     // With the constant on the left the direction is reversed: `5 < k` means `k > 5`.
     let comparison = match (operator.name(), constant_side) {
-        ("=", _) => Comparison::Equal,
-        (">" | ">=", 1) | ("<" | "<=", 0) => Comparison::Above { inclusive },
-        ("<" | "<=", 1) | (">" | ">=", 0) => Comparison::Below { inclusive },
+        ("=", _) => ComparisonKind::Equal,
+        (">" | ">=", 1) | ("<" | "<=", 0) => ComparisonKind::Above { inclusive },
+        ("<" | "<=", 1) | (">" | ">=", 0) => ComparisonKind::Below { inclusive },
         _ => return Ok(None),
     };
 
@@ -383,17 +385,17 @@ fn column_comparison(
 /// the access cannot express all of them.
 fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
     let width = bounds.len();
-    let prefix_len = bounds.iter().take_while(|column| column.equal.is_some()).count();
+    let prefix_len = bounds.iter().take_while(|column| column.equal_values.is_some()).count();
     if prefix_len == width {
         // Point lookups cannot apply a range bound as well, and the bound is not in the row filter.
-        if bounds.iter().any(|column| column.low.is_some() || column.high.is_some()) {
+        if bounds.iter().any(|column| column.lower_bound.is_some() || column.upper_bound.is_some()) {
             return Err(CompileError::Unknown);
         }
 
         // The points are all combinations of the columns' values.
         let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
         for column in bounds {
-            let values = column.equal.unwrap_or_default();
+            let values = column.equal_values.unwrap_or_default();
             if points.len() * values.len() > MAX_POINT_KEYS {
                 return Err(CompileError::Unknown);
             }
@@ -415,8 +417,8 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
     let mut bounds = bounds.into_iter();
     let mut prefix = Vec::with_capacity(prefix_len);
     for column in bounds.by_ref().take(prefix_len) {
-        let mut values = column.equal.unwrap_or_default();
-        if values.len() != 1 || column.low.is_some() || column.high.is_some() {
+        let mut values = column.equal_values.unwrap_or_default();
+        if values.len() != 1 || column.lower_bound.is_some() || column.upper_bound.is_some() {
             return Err(CompileError::Unknown);
         }
         prefix.append(&mut values);
@@ -425,8 +427,10 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
     let next = bounds.next().unwrap_or_default();
     // A condition on a later key column, such as `b` in `a > 1 AND b = 2`, cannot be part of the range, and it was not
     // added to the row filter. So leave such a statement to the planner.
-    if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
+    if bounds
+        .any(|column| column.equal_values.is_some() || column.lower_bound.is_some() || column.upper_bound.is_some())
+    {
         return Err(CompileError::Unknown);
     }
-    Ok(Access::Range { prefix, low: next.low, high: next.high })
+    Ok(Access::Range { prefix, low: next.lower_bound, high: next.upper_bound })
 }

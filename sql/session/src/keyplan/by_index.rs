@@ -32,7 +32,7 @@ const PAGE_SIZE_GROWTH_FACTOR: usize = 8;
 
 /// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
 /// value is NULL or out of the column's range.
-fn equality_values(key_values: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
+fn eval_equality_values(key_values: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(key_values.len() + 1);
     for value in key_values {
         let FittedValue::Value(datum) = value.eval(env)? else { return Ok(None) };
@@ -45,7 +45,7 @@ fn equality_values(key_values: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<V
 fn index_point_keys(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     for point in points {
-        if let Some(values) = equality_values(point, env)? {
+        if let Some(values) = eval_equality_values(point, env)? {
             keys.push(form.key_of(&values)?);
         }
     }
@@ -54,14 +54,14 @@ fn index_point_keys(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> 
 
 /// Returns the range of index keys whose leading columns equal `prefix` and whose next column lies within the bounds.
 /// Returns `None` if the range is empty.
-pub(super) fn key_range(
+pub(super) fn index_scan_range(
     prefix: &[KeyValue],
     low: Option<&Bound>,
     high: Option<&Bound>,
     form: &KeyForm,
     env: &Env<'_>,
 ) -> SqlResult<Option<KeyRange>> {
-    let Some(values) = equality_values(prefix, env)? else { return Ok(None) };
+    let Some(values) = eval_equality_values(prefix, env)? else { return Ok(None) };
     let start = form.key_of(&values)?;
     let Some((_, column)) = form.columns().get(values.len()) else {
         // The prefix covers all columns, so none is left to bound.
@@ -79,7 +79,7 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
     Ok(match access {
         Access::Points(points) => Spans::Points(index_point_keys(points, form, env)?),
         Access::Range { prefix, low, high } => {
-            Spans::Ranges(key_range(prefix, low.as_ref(), high.as_ref(), form, env)?.into_iter().collect())
+            Spans::Ranges(index_scan_range(prefix, low.as_ref(), high.as_ref(), form, env)?.into_iter().collect())
         }
     })
 }
@@ -102,9 +102,9 @@ pub struct IndexRead {
     plan: Arc<KeyPlan>,
     txn: Txn,
     /// The source of index entries: pending point lookups, or a range scan.
-    entries: EntrySource,
+    entry_source: IndexEntrySource,
     /// Keys of rows that have not been fetched.
-    row_keys: VecDeque<Bytes>,
+    unfetched_row_keys: VecDeque<Bytes>,
     /// The remaining LIMIT; `None` if there is none.
     remaining_limit: Option<usize>,
     params: Vec<Datum>,
@@ -112,7 +112,7 @@ pub struct IndexRead {
     settings: FormatSettings,
 }
 
-enum EntrySource {
+enum IndexEntrySource {
     Points(Vec<Bytes>),
     /// The rest of the range, and the options for its next page.
     Range(KeyRange, SpanOptions),
@@ -122,7 +122,7 @@ enum EntrySource {
 impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
     pub fn new(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
-        let (read, index) = read_plan_and_index(plan)?;
+        let (read, index) = as_index_read_plan(plan)?;
 
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
         let mut txn = state.reader.txn(read.target.table.storage_id).as_statement();
@@ -133,21 +133,22 @@ impl IndexRead {
 
         let remaining_limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
         let entries = match spans(&read.selection.access, index.form(), &state.env(&[]))? {
-            _ if limit == Some(0) => EntrySource::End,
-            Spans::Points(points) => EntrySource::Points(points),
+            _ if limit == Some(0) => IndexEntrySource::End,
+            Spans::Points(points) => IndexEntrySource::Points(points),
             Spans::Ranges(ranges) => match ranges.into_iter().next() {
-                Some(range) => {
-                    EntrySource::Range(range, SpanOptions { limit: batch_rows(remaining_limit), reverse: read.reverse })
-                }
-                None => EntrySource::End,
+                Some(range) => IndexEntrySource::Range(
+                    range,
+                    SpanOptions { limit: fetch_batch_size(remaining_limit), reverse: read.reverse },
+                ),
+                None => IndexEntrySource::End,
             },
         };
 
         Ok(IndexRead {
             plan: Arc::clone(plan),
             txn,
-            entries,
-            row_keys: VecDeque::new(),
+            entry_source: entries,
+            unfetched_row_keys: VecDeque::new(),
             remaining_limit,
             params: state.params.to_vec(),
             now_us: state.now_us,
@@ -161,19 +162,20 @@ impl IndexRead {
             return self.next_index_only_batch().await;
         }
         // Stop at the LIMIT. Otherwise read more index entries once the rows of the earlier ones are all fetched.
-        if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_row_keys().await?) {
+        if self.remaining_limit == Some(0) || (self.unfetched_row_keys.is_empty() && !self.read_more_row_keys().await?)
+        {
             return Ok(None);
         }
 
-        let count = batch_rows(self.remaining_limit);
-        let keys: Vec<Bytes> = self.row_keys.drain(..count.min(self.row_keys.len())).collect();
+        let count = fetch_batch_size(self.remaining_limit);
+        let keys: Vec<Bytes> = self.unfetched_row_keys.drain(..count.min(self.unfetched_row_keys.len())).collect();
         let stored_rows = match keys.as_slice() {
             keys if let Some(values) = self.txn.get_cached(keys) => values,
             [one] => vec![self.txn.get(one).await?],
             many => self.txn.get_many(many).await?,
         };
 
-        let (read, _) = read_plan_and_index(&self.plan)?;
+        let (read, _) = as_index_read_plan(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         let mut rows = Rows::default();
         for (key, value) in keys.iter().zip(stored_rows) {
@@ -195,9 +197,9 @@ impl IndexRead {
 
     /// Computes the next batch of rows of an index-only scan; `None` at the end.
     async fn next_index_only_batch(&mut self) -> SqlResult<Option<Rows>> {
-        let Some(entries) = self.next_page().await? else { return Ok(None) };
+        let Some(entries) = self.next_entry_page().await? else { return Ok(None) };
 
-        let (read, index) = read_plan_and_index(&self.plan)?;
+        let (read, index) = as_index_read_plan(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         let mut rows = Rows::default();
         for (key, value) in entries.iter() {
@@ -207,7 +209,7 @@ impl IndexRead {
                 rows.count += 1;
             }
             if self.remaining_limit == Some(rows.count) {
-                self.entries = EntrySource::End;
+                self.entry_source = IndexEntrySource::End;
                 break;
             }
         }
@@ -217,26 +219,26 @@ impl IndexRead {
     }
 
     /// Reads the next page of a range of index entries; `None` at the end.
-    async fn next_page(&mut self) -> SqlResult<Option<PackedRows>> {
-        let EntrySource::Range(range, options) = &self.entries else { return Ok(None) };
+    async fn next_entry_page(&mut self) -> SqlResult<Option<PackedRows>> {
+        let IndexEntrySource::Range(range, options) = &self.entry_source else { return Ok(None) };
         let page = self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
 
         // Pages grow, so that a short read fetches few entries and a long one needs few requests.
         let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_SIZE_GROWTH_FACTOR), ..*options };
-        self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
+        self.entry_source = page.rest.map_or(IndexEntrySource::End, |rest| IndexEntrySource::Range(rest, options));
         Ok(Some(page.rows))
     }
 
-    /// Reads more index entries into `row_keys`. Returns `false` if there are no more.
+    /// Reads more index entries into `unfetched_row_keys`. Returns `false` if there are no more.
     async fn read_more_row_keys(&mut self) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
-        let (_, index) = read_plan_and_index(&plan)?;
-        while self.row_keys.is_empty() {
-            match &mut self.entries {
-                EntrySource::End => return Ok(false),
-                EntrySource::Points(points) => {
+        let (_, index) = as_index_read_plan(&plan)?;
+        while self.unfetched_row_keys.is_empty() {
+            match &mut self.entry_source {
+                IndexEntrySource::End => return Ok(false),
+                IndexEntrySource::Points(points) => {
                     let points = std::mem::take(points);
-                    self.entries = EntrySource::End;
+                    self.entry_source = IndexEntrySource::End;
                     let found = match points.as_slice() {
                         [one] => vec![self.txn.get(one).await?],
                         many => self.txn.get_many(many).await?,
@@ -244,14 +246,14 @@ impl IndexRead {
 
                     for (key, value) in points.iter().zip(found) {
                         if let Some(value) = value {
-                            self.row_keys.push_back(index.row_key(key, &value)?);
+                            self.unfetched_row_keys.push_back(index.row_key(key, &value)?);
                         }
                     }
                 }
-                EntrySource::Range(..) => {
-                    let entries = self.next_page().await?.unwrap_or_default();
+                IndexEntrySource::Range(..) => {
+                    let entries = self.next_entry_page().await?.unwrap_or_default();
                     for (key, value) in entries.iter() {
-                        self.row_keys.push_back(index.row_key(key, value)?);
+                        self.unfetched_row_keys.push_back(index.row_key(key, value)?);
                     }
                 }
             }
@@ -261,11 +263,11 @@ impl IndexRead {
 }
 
 /// Returns how many rows to fetch at a time, given the remaining LIMIT.
-fn batch_rows(remaining_limit: Option<usize>) -> usize {
+fn fetch_batch_size(remaining_limit: Option<usize>) -> usize {
     remaining_limit.map_or(FETCH_BATCH_ROWS, |left| left.saturating_add(EXTRA_ROWS_PAST_LIMIT).min(FETCH_BATCH_ROWS))
 }
 
-fn read_plan_and_index(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {
+fn as_index_read_plan(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {
     match (plan, plan.index()) {
         (KeyPlan::Read(read), Some(index)) => Ok((read, index)),
         _ => Err(SqlError::internal("a plan without an index was run by one")),

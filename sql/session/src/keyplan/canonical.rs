@@ -23,24 +23,25 @@ use syntax::{identifier::folded, row_lock};
 /// Returns whether PostgreSQL's grammar has found, in `parsed`, exactly those parts of `statement` that a key plan can
 /// use.
 pub fn has_same_tree_in_grammar(parsed: &pg::ParsedStatement, statement: &Statement) -> bool {
-    let mut printer = Printer { text: String::with_capacity(2 * parsed.text().len()), checked_types: Vec::new() };
-    printer.statement(statement).is_some() && pg::parsed::has_same_tree(parsed, &printer.text)
+    let mut printer =
+        CanonicalSqlPrinter { text: String::with_capacity(2 * parsed.text().len()), verified_type_names: Vec::new() };
+    printer.print_statement(statement).is_some() && pg::parsed::has_same_tree(parsed, &printer.text)
 }
 
 /// Prints the canonical form. Each method returns `None` for a part that key plans do not support.
-struct Printer {
+struct CanonicalSqlPrinter {
     text: String,
     /// The type names that are known to mean the same type to key plans and to PostgreSQL.
-    checked_types: Vec<DataType>,
+    verified_type_names: Vec<DataType>,
 }
 
-impl Printer {
-    fn put(&mut self, text: &str) -> &mut Self {
+impl CanonicalSqlPrinter {
+    fn push_str(&mut self, text: &str) -> &mut Self {
         self.text.push_str(text);
         self
     }
 
-    fn quoted(&mut self, text: &str, quote: char) -> &mut Self {
+    fn print_quoted(&mut self, text: &str, quote: char) -> &mut Self {
         self.text.push(quote);
         for part in text.split_inclusive(quote) {
             self.text.push_str(part);
@@ -53,16 +54,21 @@ impl Printer {
         self
     }
 
-    fn name(&mut self, name: &Ident) -> Option<()> {
-        self.quoted(&folded(name), '"');
+    fn print_identifier(&mut self, name: &Ident) -> Option<()> {
+        self.print_quoted(&folded(name), '"');
         Some(())
     }
 
     /// Prints `items` with `separator` between them.
-    fn list<T>(&mut self, items: &[T], separator: &str, print: impl Fn(&mut Self, &T) -> Option<()>) -> Option<()> {
+    fn print_list<T>(
+        &mut self,
+        items: &[T],
+        separator: &str,
+        print: impl Fn(&mut Self, &T) -> Option<()>,
+    ) -> Option<()> {
         for (position, item) in items.iter().enumerate() {
             if position > 0 {
-                self.put(separator);
+                self.push_str(separator);
             }
             print(self, item)?;
         }
@@ -70,101 +76,112 @@ impl Printer {
     }
 
     /// Prints `keyword` and `part`, if there is such a part.
-    fn clause<T>(&mut self, keyword: &str, part: Option<T>, print: fn(&mut Self, T) -> Option<()>) -> Option<()> {
+    fn print_optional_clause<T>(
+        &mut self,
+        keyword: &str,
+        part: Option<T>,
+        print: fn(&mut Self, T) -> Option<()>,
+    ) -> Option<()> {
         let Some(part) = part else { return Some(()) };
-        print(self.put(keyword), part)
+        print(self.push_str(keyword), part)
     }
 
     /// Prints a name of at most `max_parts` parts.
-    fn qualified_name(&mut self, name: &ObjectName, max_parts: usize) -> Option<()> {
+    fn print_qualified_name(&mut self, name: &ObjectName, max_parts: usize) -> Option<()> {
         if name.0.len() > max_parts {
             return None;
         }
-        self.list(&name.0, ".", |printer, part| printer.name(part.as_ident()?))
+        self.print_list(&name.0, ".", |printer, part| printer.print_identifier(part.as_ident()?))
     }
 
     /// Prints a whole statement in canonical form; `None` if key plans do not support it.
-    fn statement(&mut self, statement: &Statement) -> Option<()> {
+    fn print_statement(&mut self, statement: &Statement) -> Option<()> {
         let (selection, returning) = match statement {
-            Statement::Query(query) => return self.query(query),
+            Statement::Query(query) => return self.print_query(query),
             Statement::Insert(insert) => {
-                self.insert(insert)?;
+                self.print_insert(insert)?;
                 (&None, &insert.returning)
             }
             Statement::Update(update) => {
-                self.put("UPDATE ").table(&update.table)?;
-                self.put(" SET ").list(&update.assignments, ", ", |printer, assignment| {
+                self.push_str("UPDATE ").print_table(&update.table)?;
+                self.push_str(" SET ").print_list(&update.assignments, ", ", |printer, assignment| {
                     let AssignmentTarget::ColumnName(name) = &assignment.target else { return None };
-                    printer.qualified_name(name, 1)?;
-                    printer.put(" = ").assigned_value(&assignment.value)
+                    printer.print_qualified_name(name, 1)?;
+                    printer.push_str(" = ").print_assigned_value(&assignment.value)
                 })?;
                 (&update.selection, &update.returning)
             }
             Statement::Delete(delete) => {
                 let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
-                self.put("DELETE FROM ").table(from.first()?)?;
+                self.push_str("DELETE FROM ").print_table(from.first()?)?;
                 (&delete.selection, &delete.returning)
             }
             _ => return None,
         };
 
-        self.clause(" WHERE ", selection.as_ref(), Self::expr)?;
-        self.clause(" RETURNING ", returning.as_deref(), Self::items)
+        self.print_optional_clause(" WHERE ", selection.as_ref(), Self::print_expr)?;
+        self.print_optional_clause(" RETURNING ", returning.as_deref(), Self::print_select_items)
     }
 
-    fn insert(&mut self, insert: &Insert) -> Option<()> {
+    fn print_insert(&mut self, insert: &Insert) -> Option<()> {
         let TableObject::TableName(name) = &insert.table else { return None };
-        self.put("INSERT INTO ").qualified_name(name, 2)?;
-        self.clause(" AS ", insert.table_alias.as_ref().map(|alias| &alias.alias), Self::name)?;
+        self.push_str("INSERT INTO ").print_qualified_name(name, 2)?;
+        self.print_optional_clause(
+            " AS ",
+            insert.table_alias.as_ref().map(|alias| &alias.alias),
+            Self::print_identifier,
+        )?;
         if !insert.columns.is_empty() {
-            self.put(" (").list(&insert.columns, ", ", |printer, column| printer.qualified_name(column, 1))?;
-            self.put(")");
+            self.push_str(" (")
+                .print_list(&insert.columns, ", ", |printer, column| printer.print_qualified_name(column, 1))?;
+            self.push_str(")");
         }
 
         let Some(source) = &insert.source else {
-            self.put(" DEFAULT VALUES");
+            self.push_str(" DEFAULT VALUES");
             return Some(());
         };
         let SetExpr::Values(values) = &*source.body else { return None };
-        self.put(" VALUES (")
-            .list(&values.rows, "), (", |printer, row| printer.list(row, ", ", Self::assigned_value))?;
-        self.put(")");
+        self.push_str(" VALUES (").print_list(&values.rows, "), (", |printer, row| {
+            printer.print_list(row, ", ", Self::print_assigned_value)
+        })?;
+        self.push_str(")");
         Some(())
     }
 
-    fn query(&mut self, query: &Query) -> Option<()> {
+    fn print_query(&mut self, query: &Query) -> Option<()> {
         let SetExpr::Select(select) = &*query.body else { return None };
-        self.put("SELECT ").items(&select.projection)?;
-        self.put(" FROM ").table(select.from.first()?)?;
-        self.clause(" WHERE ", select.selection.as_ref(), Self::expr)?;
+        self.push_str("SELECT ").print_select_items(&select.projection)?;
+        self.push_str(" FROM ").print_table(select.from.first()?)?;
+        self.print_optional_clause(" WHERE ", select.selection.as_ref(), Self::print_expr)?;
 
         if let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|order| &order.kind) {
-            self.put(" ORDER BY ").list(keys, ", ", Self::sort_key)?;
+            self.push_str(" ORDER BY ").print_list(keys, ", ", Self::print_sort_key)?;
         }
         if let Some(LimitClause::LimitOffset { limit, .. }) = &query.limit_clause {
-            self.clause(" LIMIT ", limit.as_ref(), Self::expr)?;
+            self.print_optional_clause(" LIMIT ", limit.as_ref(), Self::print_expr)?;
         }
-        self.clause(" FOR ", query.locks.first(), Self::locking_clause)
+        self.print_optional_clause(" FOR ", query.locks.first(), Self::print_locking_clause)
     }
 
-    fn table(&mut self, from: &TableWithJoins) -> Option<()> {
+    fn print_table(&mut self, from: &TableWithJoins) -> Option<()> {
         let TableFactor::Table { name, alias, .. } = &from.relation else { return None };
-        self.qualified_name(name, 2)?;
-        self.clause(" AS ", alias.as_ref().map(|alias| &alias.name), Self::name)
+        self.print_qualified_name(name, 2)?;
+        self.print_optional_clause(" AS ", alias.as_ref().map(|alias| &alias.name), Self::print_identifier)
     }
 
-    fn items(&mut self, items: &[SelectItem]) -> Option<()> {
-        self.list(items, ", ", |printer, item| {
+    fn print_select_items(&mut self, items: &[SelectItem]) -> Option<()> {
+        self.print_list(items, ", ", |printer, item| {
             match item {
-                SelectItem::UnnamedExpr(expr) => printer.expr(expr)?,
+                SelectItem::UnnamedExpr(expr) => printer.print_expr(expr)?,
                 SelectItem::ExprWithAlias { expr, alias } => {
-                    printer.expr(expr)?;
-                    printer.put(" AS ").name(alias)?;
+                    printer.print_expr(expr)?;
+                    printer.push_str(" AS ").print_identifier(alias)?;
                 }
-                SelectItem::Wildcard(_) => _ = printer.put("*"),
+                SelectItem::Wildcard(_) => _ = printer.push_str("*"),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                    printer.qualified_name(name, 1)?;
-                    printer.put(".*");
+                    printer.print_qualified_name(name, 1)?;
+                    printer.push_str(".*");
                 }
                 _ => return None,
             }
@@ -172,14 +189,14 @@ impl Printer {
         })
     }
 
-    fn sort_key(&mut self, key: &OrderByExpr) -> Option<()> {
-        self.expr(&key.expr)?;
-        self.put(match key.options.sort {
+    fn print_sort_key(&mut self, key: &OrderByExpr) -> Option<()> {
+        self.print_expr(&key.expr)?;
+        self.push_str(match key.options.sort {
             Some(OrderBySort::Asc) => " ASC",
             Some(OrderBySort::Desc) => " DESC",
             _ => "",
         });
-        self.put(match key.options.nulls_first {
+        self.push_str(match key.options.nulls_first {
             Some(true) => " NULLS FIRST",
             Some(false) => " NULLS LAST",
             None => "",
@@ -187,9 +204,9 @@ impl Printer {
         Some(())
     }
 
-    fn locking_clause(&mut self, clause: &LockClause) -> Option<()> {
+    fn print_locking_clause(&mut self, clause: &LockClause) -> Option<()> {
         let clause = row_lock::decoded(clause)?;
-        self.put(match clause.mode {
+        self.push_str(match clause.mode {
             RowLockMode::KeyShare => "KEY SHARE",
             RowLockMode::Share => "SHARE",
             RowLockMode::NoKeyUpdate => "NO KEY UPDATE",
@@ -198,10 +215,10 @@ impl Printer {
         });
 
         if !clause.of.is_empty() {
-            self.put(" OF ").list(&clause.of, ", ", Self::name)?;
+            self.push_str(" OF ").print_list(&clause.of, ", ", Self::print_identifier)?;
         }
 
-        self.put(match clause.on_locked {
+        self.push_str(match clause.on_locked {
             OnLocked::Refuse => " NOWAIT",
             OnLocked::Skip => " SKIP LOCKED",
             OnLocked::Wait | OnLocked::WaitFor(_) => "",
@@ -210,123 +227,123 @@ impl Printer {
     }
 
     /// Prints the new value of a column, which may be DEFAULT.
-    fn assigned_value(&mut self, expr: &Expr) -> Option<()> {
+    fn print_assigned_value(&mut self, expr: &Expr) -> Option<()> {
         if !is_default(expr) {
-            return self.expr(expr);
+            return self.print_expr(expr);
         }
-        self.put("DEFAULT");
+        self.push_str("DEFAULT");
         Some(())
     }
 
-    fn expr(&mut self, expr: &Expr) -> Option<()> {
+    fn print_expr(&mut self, expr: &Expr) -> Option<()> {
         match expr {
-            Expr::Nested(inner) => self.expr(inner),
-            Expr::Identifier(name) => self.name(name),
-            Expr::CompoundIdentifier(parts) => self.list(parts, ".", Self::name),
-            Expr::Value(value) => self.value(&value.value),
-            Expr::Function(function) => self.function(function),
+            Expr::Nested(inner) => self.print_expr(inner),
+            Expr::Identifier(name) => self.print_identifier(name),
+            Expr::CompoundIdentifier(parts) => self.print_list(parts, ".", Self::print_identifier),
+            Expr::Value(value) => self.print_value(&value.value),
+            Expr::Function(function) => self.print_function_call(function),
             _ => {
-                self.put("(").operation(expr)?;
-                self.put(")");
+                self.push_str("(").print_operation(expr)?;
+                self.push_str(")");
                 Some(())
             }
         }
     }
 
     /// Prints an operator, a cast or a CASE, without enclosing parentheses; `None` if key plans do not support it.
-    fn operation(&mut self, expr: &Expr) -> Option<()> {
+    fn print_operation(&mut self, expr: &Expr) -> Option<()> {
         match expr {
             // PostgreSQL also makes one constant of `-(1)` and `- -1`, whose type follows from its value.
             Expr::UnaryOp { op: UnaryOperator::Minus, expr }
-                if !matches!(**expr, Expr::Value(_)) && is_number(expr) =>
+                if !matches!(**expr, Expr::Value(_)) && is_numeric_literal(expr) =>
             {
                 return None;
             }
-            Expr::UnaryOp { op, expr } => self.put(&format!("{op} ")).expr(expr)?,
+            Expr::UnaryOp { op, expr } => self.push_str(&format!("{op} ")).print_expr(expr)?,
             Expr::BinaryOp { left, op, right } => {
-                self.expr(left)?;
-                self.put(&format!(" {op} ")).expr(right)?;
+                self.print_expr(left)?;
+                self.push_str(&format!(" {op} ")).print_expr(right)?;
             }
             Expr::IsNull(input) | Expr::IsNotNull(input) => {
-                self.expr(input)?;
-                self.put(if matches!(expr, Expr::IsNull(_)) { " IS NULL" } else { " IS NOT NULL" });
+                self.print_expr(input)?;
+                self.push_str(if matches!(expr, Expr::IsNull(_)) { " IS NULL" } else { " IS NOT NULL" });
             }
             Expr::Between { expr, negated: false, low, high } => {
-                self.expr(expr)?;
-                self.put(" BETWEEN ").expr(low)?;
-                self.put(" AND ").expr(high)?;
+                self.print_expr(expr)?;
+                self.push_str(" BETWEEN ").print_expr(low)?;
+                self.push_str(" AND ").print_expr(high)?;
             }
             Expr::InList { expr, list, negated: false } => {
-                self.expr(expr)?;
-                self.put(" IN (").list(list, ", ", Self::expr)?;
-                self.put(")");
+                self.print_expr(expr)?;
+                self.push_str(" IN (").print_list(list, ", ", Self::print_expr)?;
+                self.push_str(")");
             }
             Expr::Cast { expr, data_type, .. } => {
-                self.expr(expr)?;
-                self.put("::").type_name(data_type)?;
+                self.print_expr(expr)?;
+                self.push_str("::").print_type_name(data_type)?;
             }
             Expr::Case { operand: None, conditions, else_result, .. } => {
-                self.put("CASE").list(conditions, "", |printer, branch| {
-                    printer.put(" WHEN ").expr(&branch.condition)?;
-                    printer.put(" THEN ").expr(&branch.result)
+                self.push_str("CASE").print_list(conditions, "", |printer, branch| {
+                    printer.push_str(" WHEN ").print_expr(&branch.condition)?;
+                    printer.push_str(" THEN ").print_expr(&branch.result)
                 })?;
-                self.clause(" ELSE ", else_result.as_deref(), Self::expr)?;
-                self.put(" END");
+                self.print_optional_clause(" ELSE ", else_result.as_deref(), Self::print_expr)?;
+                self.push_str(" END");
             }
             _ => return None,
         }
         Some(())
     }
 
-    fn value(&mut self, value: &Value) -> Option<()> {
+    fn print_value(&mut self, value: &Value) -> Option<()> {
         match value {
-            Value::Number(text, _) | Value::Placeholder(text) => self.put(text),
-            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => self.quoted(text, '\''),
-            Value::DollarQuotedString(text) => self.quoted(&text.value, '\''),
-            Value::Boolean(truth) => self.put(if *truth { "TRUE" } else { "FALSE" }),
-            Value::Null => self.put("NULL"),
+            Value::Number(text, _) | Value::Placeholder(text) => self.push_str(text),
+            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => self.print_quoted(text, '\''),
+            Value::DollarQuotedString(text) => self.print_quoted(&text.value, '\''),
+            Value::Boolean(truth) => self.push_str(if *truth { "TRUE" } else { "FALSE" }),
+            Value::Null => self.push_str("NULL"),
             _ => return None,
         };
         Some(())
     }
 
-    fn function(&mut self, function: &Function) -> Option<()> {
+    fn print_function_call(&mut self, function: &Function) -> Option<()> {
         let FunctionArguments::List(list) = &function.args else {
             // A function without parentheses is a keyword, such as CURRENT_DATE.
-            self.put(&function.name.to_string());
+            self.push_str(&function.name.to_string());
             return Some(());
         };
 
-        self.qualified_name(&function.name, 1)?;
-        self.put("(").list(&list.args, ", ", |printer, argument| match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => printer.expr(expr),
+        self.print_qualified_name(&function.name, 1)?;
+        self.push_str("(").print_list(&list.args, ", ", |printer, argument| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => printer.print_expr(expr),
             _ => None,
         })?;
-        self.put(")");
+        self.push_str(")");
         Some(())
     }
 
     /// Prints a type's name; `None` if key plans and PostgreSQL would take it for different types.
-    fn type_name(&mut self, data_type: &DataType) -> Option<()> {
+    fn print_type_name(&mut self, data_type: &DataType) -> Option<()> {
         let name = data_type.to_string();
-        if !self.checked_types.contains(data_type) {
+        if !self.verified_type_names.contains(data_type) {
             let key_plan_type = type_names::column_type(data_type).ok()?;
             let postgresql_type = type_names::of_postgresql(&name).ok()?;
             if postgresql_type != key_plan_type {
                 return None;
             }
-            self.checked_types.push(data_type.clone());
+            self.verified_type_names.push(data_type.clone());
         }
 
-        self.put(&name);
+        self.push_str(&name);
         Some(())
     }
 }
 
 /// Returns whether an expression is a numeric literal, with any minus signs and parentheses.
-fn is_number(expr: &Expr) -> bool {
+fn is_numeric_literal(expr: &Expr) -> bool {
     match expr {
-        Expr::Nested(expr) | Expr::UnaryOp { op: UnaryOperator::Minus, expr } => is_number(expr),
+        Expr::Nested(expr) | Expr::UnaryOp { op: UnaryOperator::Minus, expr } => is_numeric_literal(expr),
         Expr::Value(value) => matches!(value.value, Value::Number(..)),
         _ => false,
     }

@@ -63,7 +63,7 @@ pub fn compile(
 }
 
 /// Resolves a FROM item that is a plain user table, and returns it with its alias.
-fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Table, Option<String>)> {
+fn resolve_plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Table, Option<String>)> {
     if !from.joins.is_empty() {
         return Err(CompileError::Unknown);
     }
@@ -94,7 +94,7 @@ fn resolve_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> 
 }
 
 /// For a query on one plain table without grouping, returns its SELECT, the table and the table's alias.
-pub(super) fn single_table_select<'q>(
+pub(super) fn as_single_table_select<'q>(
     query: &'q Query,
     catalog: &CatalogSnapshot,
 ) -> Result<(&'q Select, Table, Option<String>)> {
@@ -106,17 +106,17 @@ pub(super) fn single_table_select<'q>(
     }
 
     let [from] = select.from.as_slice() else { return Err(CompileError::Unknown) };
-    let (table, alias) = plain_table(from, catalog)?;
+    let (table, alias) = resolve_plain_table(from, catalog)?;
     Ok((&**select, table, alias))
 }
 
 /// Compiles a SELECT of few rows of one table. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    let (select, table, alias) = single_table_select(query, catalog)?;
+    let (select, table, alias) = as_single_table_select(query, catalog)?;
     if select.distinct.is_some() {
         return Err(CompileError::Unknown);
     }
-    let lock = locking_clause(query, alias.as_deref().unwrap_or(&table.name))?;
+    let lock = compile_locking_clause(query, alias.as_deref().unwrap_or(&table.name))?;
 
     let mut compiler = Compiler::over(&table, alias, params);
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
@@ -128,7 +128,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     // neither ORDER BY nor LIMIT.
     let is_narrow = match &selection.access {
         Access::Points(points) if lock.is_some() => {
-            can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
+            can_lock_selected_rows(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
         }
         Access::Range { .. } if lock.is_some() => false,
         Access::Points(points) => points.len() == 1 || (order == ScanOrder::Any && limit.is_none()),
@@ -180,7 +180,7 @@ fn has_alternative_index(table: &Table, selection: &Selection) -> bool {
 
     // The columns that bound this scan are no reason to choose another index.
     let bounded = prefix.len() + usize::from(low.is_some() || high.is_some());
-    for column in ordering_columns(table, selection).iter().take(bounded) {
+    for column in key_order_columns(table, selection).iter().take(bounded) {
         is_tested[column.at] = false;
     }
 
@@ -189,7 +189,7 @@ fn has_alternative_index(table: &Table, selection: &Selection) -> bool {
 }
 
 /// Returns the query's locking clause, which must apply to its only table `name`.
-fn locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
+fn compile_locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     let clause = match query.locks.as_slice() {
         [] => return Ok(None),
         [clause] => clause,
@@ -259,7 +259,7 @@ fn scan_order(
     }
 
     // Count the leading key columns that equalities fix. The scan is ordered by the remaining ones.
-    let key = ordering_columns(table, selection);
+    let key = key_order_columns(table, selection);
     let prefix_len = match &selection.access {
         Access::Points(points) if points.len() == 1 => key.len(),
         Access::Points(_) => return Err(CompileError::Unknown),
@@ -269,7 +269,7 @@ fn scan_order(
     let mut rest = key[prefix_len..].iter();
     let mut order = ScanOrder::Any;
     for expression in expressions {
-        let column = sorted_column(compiler, select, &expression.expr)?;
+        let column = order_by_column_position(compiler, select, &expression.expr)?;
         if expression.with_fill.is_some() {
             return Err(CompileError::Unknown);
         }
@@ -292,7 +292,7 @@ fn scan_order(
 
 /// Returns the position of the table column that an ORDER BY item names. Fails with `CompileError::Unknown` for
 /// anything else, including an alias from the select list.
-pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
+pub(super) fn order_by_column_position(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
     let is_alias = |name| {
         let defines_alias = |item: &SelectItem| match item {
             SelectItem::ExprWithAlias { alias, .. } => folded(alias) == folded(name),
@@ -313,7 +313,7 @@ pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: 
 }
 
 /// Returns the columns by which a selection's keys are ordered.
-fn ordering_columns(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
+fn key_order_columns(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
     match selection.index {
         Some(place) => table.indexes[place].columns.clone(),
         None => table.key.iter().map(|at| IndexColumn { at: *at, descending: false, nulls_first: false }).collect(),
@@ -406,7 +406,7 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
         // DEFAULT VALUES inserts one row without any listed column.
         None => {
             let is_only_row = true;
-            vec![insert_row(&mut compiler, &table, &[], &[], is_only_row)?]
+            vec![compile_values_row(&mut compiler, &table, &[], &[], is_only_row)?]
         }
         Some(query) => {
             identity::check_source(query, &table, &columns)?;
@@ -425,7 +425,8 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
             }
 
             let is_only_row = values.rows.len() == 1;
-            let rows = values.rows.iter().map(|row| insert_row(&mut compiler, &table, &columns, row, is_only_row));
+            let rows =
+                values.rows.iter().map(|row| compile_values_row(&mut compiler, &table, &columns, row, is_only_row));
             rows.collect::<Result<Vec<_>>>()?
         }
     };
@@ -435,13 +436,13 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
         draws.clear();
     }
 
-    let (returning, params) = returning(&table, alias(insert), insert.returning.as_deref(), compiler.params)?;
+    let (returning, params) = returning(&table, alias_name(insert), insert.returning.as_deref(), compiler.params)?;
 
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
     Ok(CompiledPlan { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
 
-fn alias(insert: &Insert) -> Option<String> {
+fn alias_name(insert: &Insert) -> Option<String> {
     insert.table_alias.as_ref().map(|alias| folded(&alias.alias))
 }
 
@@ -459,7 +460,7 @@ pub fn returning(
 }
 
 /// Compiles a row of VALUES. Also returns the sequences of its `nextval` calls, in PostgreSQL's order.
-fn insert_row(
+fn compile_values_row(
     compiler: &mut Compiler<'_>,
     table: &Table,
     columns: &[usize],
@@ -533,7 +534,7 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
         return Err(CompileError::Unknown);
     }
 
-    let (table, alias) = plain_table(&update.table, catalog)?;
+    let (table, alias) = resolve_plain_table(&update.table, catalog)?;
     let mut compiler = Compiler::over(&table, alias, params);
     let mut assignments = Vec::with_capacity(update.assignments.len());
     for (at, expr) in assignment_targets(update, &table)? {
@@ -552,7 +553,13 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
         assignments.push((at, scalar));
     }
 
-    compile_modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
+    compile_update_or_delete(
+        compiler,
+        &table,
+        update.selection.as_ref(),
+        Some(assignments),
+        update.returning.as_deref(),
+    )
 }
 
 /// Compiles a DELETE by key. Fails with `CompileError::Unknown` if the executor must run it.
@@ -563,13 +570,13 @@ fn compile_delete(delete: &Delete, catalog: &CatalogSnapshot, params: StatementI
         return Err(CompileError::Unknown);
     }
 
-    let (table, alias) = plain_table(from, catalog)?;
+    let (table, alias) = resolve_plain_table(from, catalog)?;
     let compiler = Compiler::over(&table, alias, params);
-    compile_modify(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
+    compile_update_or_delete(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
 }
 
 /// Compiles the WHERE clause and the RETURNING `items` of an UPDATE, or of a DELETE if `assignments` is `None`.
-fn compile_modify(
+fn compile_update_or_delete(
     mut compiler: Compiler<'_>,
     table: &Table,
     selection: Option<&Expr>,
@@ -577,7 +584,7 @@ fn compile_modify(
     items: Option<&[SelectItem]>,
 ) -> Result<CompiledPlan> {
     let selection = access::select(&mut compiler, table, selection)?;
-    if !can_lock(&selection) {
+    if !can_lock_selected_rows(&selection) {
         return Err(CompileError::Unknown);
     }
 
@@ -592,6 +599,6 @@ fn compile_modify(
 
 /// Returns whether a key plan can lock or change the selected rows; otherwise the executor must. A lookup of several
 /// primary keys is excluded, because during a lock wait a row could move from one listed key to another.
-fn can_lock(selection: &Selection) -> bool {
+fn can_lock_selected_rows(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

@@ -50,7 +50,7 @@ pub async fn node(
     let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}{rows}")));
     let form = plan.index().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
     match run::spans(plan, env)? {
-        Some(spans) => lines.extend(span_lines(client, catalog, table, &form, spans).await?),
+        Some(spans) => lines.extend(explain_key_spans(client, catalog, table, &form, spans).await?),
         None => lines.push("A new key for each row".to_owned()),
     }
     node.properties.push(("Placement", Property::Lines(lines)));
@@ -58,7 +58,7 @@ pub async fn node(
 }
 
 /// Returns the EXPLAIN lines that list the keys or ranges in `spans`, and then the regions that hold them.
-async fn span_lines(
+async fn explain_key_spans(
     client: &kv::Client,
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -81,7 +81,8 @@ async fn span_lines(
 
 /// Returns an EXPLAIN line for each region that holds some of these sorted ranges. `noun` is the word for a range.
 ///
-/// A user who may not read the keys gets no lines, because a few such questions would find the key of a region's border.
+/// A user who may not read the keys gets no lines, because a few such questions would find the key of a region's
+/// boundary.
 pub async fn region_lines(
     client: &kv::Client,
     catalog: &CatalogSnapshot,

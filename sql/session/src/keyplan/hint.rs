@@ -1,8 +1,9 @@
 //! Finds one row in one round trip, where a snapshot, an index entry and the row would take three.
 //!
 //! This node's own replicas give a *hint*: the row that probably matches. One request then reads or locks the newest
-//! version of that row at its leader. If it matches too, it is the answer at that instant, because no other row can have
-//! the same unique key. Otherwise the statement runs at a snapshot. So a stale hint costs time, but changes no result.
+//! version of that row at its leader. If it matches too, it is the answer at that instant, because no other row can
+//! have the same unique key. Otherwise the statement runs at a snapshot. So a stale hint costs time, but changes no
+//! result.
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
@@ -13,14 +14,14 @@ use table::{read::bounds::Spans, write::Target};
 use super::{
     Access, Selection, by_index,
     execution_state::ExecutionState,
-    run::{passes_filter, point_keys},
+    run::{passes_filter, point_lookup_keys},
 };
 
 /// A statement's search for one row by its primary key or a unique index.
 pub(super) struct HintedLookup<'a> {
-    target: &'a Target,
-    selection: &'a Selection,
-    state: &'a ExecutionState<'a>,
+    target_table: &'a Target,
+    row_selection: &'a Selection,
+    execution_state: &'a ExecutionState<'a>,
     txn: &'a Txn,
 }
 
@@ -36,25 +37,26 @@ impl<'a> HintedLookup<'a> {
             && !state.reader.is_unpublished(target.table.storage_id)
             && !txn.has_spilled()
             && !txn.is_speculating();
-        applies.then_some(HintedLookup { target, selection, state, txn })
+        applies.then_some(HintedLookup { target_table: target, row_selection: selection, execution_state: state, txn })
     }
 
     /// Returns the key and the values of the row that probably matches. Returns `None` if this node's replicas have no
     /// such row, or if the statement needs no other node anyway.
-    async fn hint(&self) -> Option<(Bytes, Vec<Datum>)> {
-        let env = self.state.env(&[]);
-        let Access::Points(points) = &self.selection.access else { return None };
+    async fn guess_row_locally(&self) -> Option<(Bytes, Vec<Datum>)> {
+        let env = self.execution_state.env(&[]);
+        let Access::Points(points) = &self.row_selection.access else { return None };
         let client = self.txn.client();
         // A hint pays only if the timestamp or the key would have to come from another node.
         let saves_requests = |key: &Bytes| client.pd().is_remote() || client.is_remote(key);
 
-        let key = match self.selection.index.map(|place| &self.target.indexes[place]) {
-            None => point_keys(points, &self.target.codec, &env).ok()?.pop().filter(saves_requests)?,
+        let key = match self.row_selection.index.map(|place| &self.target_table.indexes[place]) {
+            None => point_lookup_keys(points, &self.target_table.codec, &env).ok()?.pop().filter(saves_requests)?,
             Some(index) => {
-                let Ok(Spans::Points(mut entries)) = by_index::spans(&self.selection.access, index.form(), &env) else {
+                let Ok(Spans::Points(mut entries)) = by_index::spans(&self.row_selection.access, index.form(), &env)
+                else {
                     return None;
                 };
-                let are_rows_remote = client.is_remote(&self.target.table.rows().start);
+                let are_rows_remote = client.is_remote(&self.target_table.table.rows().start);
                 let entry = entries.pop().filter(|entry| are_rows_remote || saves_requests(entry))?;
                 index.row_key(&entry, &self.txn.get_hint(&entry).await?).ok()?
             }
@@ -65,20 +67,20 @@ impl<'a> HintedLookup<'a> {
     }
 
     /// Returns the newest version of the hinted row, if it matches.
-    pub(super) async fn read(&self) -> SqlResult<Option<Vec<Datum>>> {
-        let Some((key, _)) = self.hint().await else { return Ok(None) };
+    pub(super) async fn read_hinted_row(&self) -> SqlResult<Option<Vec<Datum>>> {
+        let Some((key, _)) = self.guess_row_locally().await else { return Ok(None) };
         Ok(self.txn.get_alone(&key).await?.and_then(|value| self.decode_if_match(&key, &value)))
     }
 
     /// Locks the hinted row in the mode that `mode_of` gives for it, and returns its key and newest version. Returns
     /// `None`, and leaves no new lock, if that version is busy, does not match or needs another mode.
-    pub(super) async fn lock(
+    pub(super) async fn lock_hinted_row(
         &self,
         mode_of: impl Fn(&Bytes, &[Datum]) -> Option<RowLockMode>,
     ) -> SqlResult<Option<(Bytes, Vec<Datum>)>> {
-        let Some((key, hint)) = self.hint().await else { return Ok(None) };
+        let Some((key, hint)) = self.guess_row_locally().await else { return Ok(None) };
         let mode = mode_of(&key, &hint);
-        let (Some(locking), Some(mode)) = (&self.state.locking, mode) else { return Ok(None) };
+        let (Some(locking), Some(mode)) = (&self.execution_state.locking, mode) else { return Ok(None) };
 
         // Skip a busy row rather than wait for it: the hint may be stale, and the row not wanted at all.
         let place = self.txn.lock_place();
@@ -97,7 +99,7 @@ impl<'a> HintedLookup<'a> {
 
     /// Decodes a row that passes the WHERE clause. An error is left for the run at a snapshot to raise.
     fn decode_if_match(&self, key: &Bytes, value: &Bytes) -> Option<Vec<Datum>> {
-        let row = self.target.codec.decode(key, value).ok()?;
-        passes_filter(self.selection, &self.state.env(&row)).ok()?.then_some(row)
+        let row = self.target_table.codec.decode(key, value).ok()?;
+        passes_filter(self.row_selection, &self.execution_state.env(&row)).ok()?.then_some(row)
     }
 }

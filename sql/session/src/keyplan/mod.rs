@@ -128,7 +128,7 @@ impl KeyPlan {
                 let frees_keys = plan.assignments.is_none() && table.indexes.iter().any(|index| index.unique);
                 let locks_keys = frees_keys && !(single && self.writes_without_snapshot());
                 let shape = 2 + plan.assignments.as_ref().map_or(0, Vec::len);
-                (checks_keys || locks_keys || run::assigns_key(plan) || reads_many(&plan.selection), shape)
+                (checks_keys || locks_keys || run::assigns_key_column(plan) || reads_many(&plan.selection), shape)
             }
         };
 

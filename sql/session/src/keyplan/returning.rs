@@ -15,7 +15,7 @@ const UNNAMED_COLUMN: &str = "?column?";
 pub struct Projection {
     /// The result columns.
     pub fields: Vec<Field>,
-    scalars: Vec<Scalar>,
+    output_exprs: Vec<Scalar>,
 }
 
 impl Projection {
@@ -25,11 +25,15 @@ impl Projection {
         table: &TableDescriptor,
         items: &[SelectItem],
     ) -> Result<Self, CompileError> {
-        let mut projection = Projection { fields: Vec::new(), scalars: Vec::new() };
+        let mut projection = Projection { fields: Vec::new(), output_exprs: Vec::new() };
         for item in items {
             match item {
-                SelectItem::UnnamedExpr(expr) => projection.push(compiler, table, expr, default_column_name(expr)?)?,
-                SelectItem::ExprWithAlias { expr, alias } => projection.push(compiler, table, expr, folded(alias))?,
+                SelectItem::UnnamedExpr(expr) => {
+                    projection.push_column(compiler, table, expr, default_column_name(expr)?)?
+                }
+                SelectItem::ExprWithAlias { expr, alias } => {
+                    projection.push_column(compiler, table, expr, folded(alias))?
+                }
                 SelectItem::Wildcard(options) if options.opt_exclude.is_none() && options.opt_rename.is_none() => {
                     projection.push_all_columns(table);
                 }
@@ -51,7 +55,7 @@ impl Projection {
     }
 
     /// Compiles `expr`, and appends it as the result column `name`.
-    fn push(
+    fn push_column(
         &mut self,
         compiler: &mut Compiler<'_>,
         table: &TableDescriptor,
@@ -64,20 +68,20 @@ impl Projection {
         } else {
             self.fields.push(Field::computed(name, typed.column_type));
         }
-        self.scalars.push(typed.scalar);
+        self.output_exprs.push(typed.scalar);
         Ok(())
     }
 
     fn push_all_columns(&mut self, table: &TableDescriptor) {
         for (at, column) in table.visible() {
             self.fields.push(column_field(table, at, column.name.clone()));
-            self.scalars.push(Scalar::Column(at));
+            self.output_exprs.push(Scalar::Column(at));
         }
     }
 
     /// Marks the columns of the table that are read.
     pub fn mark_columns(&self, needed_columns: &mut [bool]) {
-        for scalar in &self.scalars {
+        for scalar in &self.output_exprs {
             mark(scalar, needed_columns);
         }
     }
@@ -86,7 +90,7 @@ impl Projection {
     /// plain columns and names them in the table's order.
     pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
         let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
-        let columns = self.scalars.iter().map(column);
+        let columns = self.output_exprs.iter().map(column);
         let are_plain = columns.clone().all(|at| at.is_some());
         let are_in_table_order = are_plain && columns.clone().is_sorted_by(|one, next| one < next);
         are_in_table_order.then(|| columns.flatten())
@@ -101,7 +105,7 @@ impl Projection {
 
     /// Evaluates the select list for the row in `env`, and appends the values to `out`.
     pub fn eval(&self, env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
-        for scalar in &self.scalars {
+        for scalar in &self.output_exprs {
             out.push(scalar.eval(env)?);
         }
         Ok(())

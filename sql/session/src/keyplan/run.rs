@@ -25,7 +25,7 @@ use table::{
 use super::{
     Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
     access::KeyValue,
-    by_index::{self, IndexRead, key_range},
+    by_index::{self, IndexRead, index_scan_range},
     execution_state::ExecutionState,
     hint::HintedLookup,
     returning::Projection,
@@ -52,7 +52,7 @@ pub enum Read {
 }
 
 /// Returns the distinct keys of a statement's point lookups, omitting those that no row can have.
-pub(super) fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
+pub(super) fn point_lookup_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     'points: for point in points {
         let mut values = Vec::with_capacity(point.len());
@@ -71,7 +71,7 @@ pub(super) fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env
 
 /// Returns the primary keys for a statement's point lookups, reading a unique index if necessary. The index is not read
 /// again after a lock wait, so a row that gets the wanted value meanwhile is missed, as in PostgreSQL.
-async fn row_keys(
+async fn resolve_primary_keys(
     points: &[Vec<KeyValue>],
     selection: &Selection,
     target: &Target,
@@ -79,7 +79,7 @@ async fn row_keys(
     env: &Env<'_>,
 ) -> SqlResult<Vec<Bytes>> {
     match selection.index {
-        None => point_keys(points, &target.codec, env),
+        None => point_lookup_keys(points, &target.codec, env),
         Some(place) => by_index::rows_at(points, &target.indexes[place], txn, env).await,
     }
 }
@@ -89,7 +89,7 @@ async fn row_keys(
 pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
     match &plan.selection.access {
         Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
-            Ok(Some(point_keys(points, &plan.target.codec, env)?))
+            Ok(Some(point_lookup_keys(points, &plan.target.codec, env)?))
         }
         _ => Ok(None),
     }
@@ -120,10 +120,10 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     }
 
     let spans = match &selection.access {
-        Access::Points(points) => Spans::Points(point_keys(points, codec, env)?),
+        Access::Points(points) => Spans::Points(point_lookup_keys(points, codec, env)?),
         Access::Range { prefix, low, high } => {
             let form = KeyForm::primary(&plan.target().table);
-            let range = key_range(prefix, low.as_ref(), high.as_ref(), &form, env)?;
+            let range = index_scan_range(prefix, low.as_ref(), high.as_ref(), &form, env)?;
             Spans::Ranges(range.into_iter().collect())
         }
     };
@@ -190,8 +190,8 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     }
 
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
-        let keys = row_keys(points, &read.selection, &read.target, txn, &env).await?;
-        return Ok(Read::Rows(lock_points(read, lock, state, txn, keys).await?));
+        let keys = resolve_primary_keys(points, &read.selection, &read.target, txn, &env).await?;
+        return Ok(Read::Rows(select_locking_rows(read, lock, state, txn, keys).await?));
     }
 
     if plan.index().is_some() {
@@ -201,7 +201,7 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
 
     match &read.selection.access {
         Access::Points(points) => {
-            let keys = point_keys(points, &read.target.codec, &env)?;
+            let keys = point_lookup_keys(points, &read.target.codec, &env)?;
             let values = match keys.as_slice() {
                 _ if limit == Some(0) => Vec::new(),
                 [] => Vec::new(),
@@ -215,7 +215,8 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
             Ok(Read::Rows(rows))
         }
         Access::Range { prefix, low, high } => {
-            let range = key_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&read.target.table), &env)?;
+            let range =
+                index_scan_range(prefix, low.as_ref(), high.as_ref(), &KeyForm::primary(&read.target.table), &env)?;
             let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
 
             // To a scan, a limit of 0 means no limit.
@@ -233,12 +234,12 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
 }
 
 async fn read_by_hint(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
-    let Some(clause) = &plan.lock else { return lookup.read().await };
-    Ok(lookup.lock(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
+    let Some(clause) = &plan.lock else { return lookup.read_hinted_row().await };
+    Ok(lookup.lock_hinted_row(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
 }
 
 /// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.
-async fn lock_points(
+async fn select_locking_rows(
     plan: &ReadPlan,
     clause: &RowLockClause,
     state: &ExecutionState<'_>,
@@ -257,7 +258,7 @@ async fn lock_points(
         state,
         txn,
         keys,
-        RowLockOptions { mode: clause.mode, on_locked: clause.on_locked },
+        RowLockOptions { mode: clause.mode, wait_policy: clause.on_locked },
         lock,
     )
     .await?;
@@ -313,7 +314,7 @@ pub async fn write(plan: &KeyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows
         KeyPlan::Insert(plan) => run_insert(plan, state).await,
         KeyPlan::Modify(modify) => {
             state.reader.count(Counter::Scans, plan.scanned(), 1);
-            run_modify(modify, state).await
+            run_update_or_delete(modify, state).await
         }
         KeyPlan::Read(_) => Err(SqlError::internal("a reading plan was run as a write")),
     }
@@ -356,10 +357,10 @@ fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], state: &E
 }
 
 /// Runs an UPDATE or DELETE: finds and changes its rows, checks their constraints, and returns the RETURNING values.
-async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
+async fn run_update_or_delete(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = state.reader.txn(target.table.storage_id);
-    let changes = old_and_new_rows(plan, state, rows_to_change(plan, state, txn).await?)?;
+    let changes = compute_row_changes(plan, state, rows_to_change(plan, state, txn).await?)?;
 
     if plan.assignments.is_some() {
         let order = target.update(txn, &changes, state.options(target.table.storage_id)).await?;
@@ -380,7 +381,7 @@ async fn run_modify(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn old_and_new_rows(
+fn compute_row_changes(
     plan: &ModifyPlan,
     state: &ExecutionState<'_>,
     rows: Vec<(Bytes, Vec<Datum>)>,
@@ -404,7 +405,7 @@ fn old_and_new_rows(
 }
 
 /// Whether the statement assigns a column of the primary key or of a unique index.
-pub(super) fn assigns_key(plan: &ModifyPlan) -> bool {
+pub(super) fn assigns_key_column(plan: &ModifyPlan) -> bool {
     let table = &plan.target.table;
     let is_key = |at: &usize| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at);
     plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
@@ -412,11 +413,15 @@ pub(super) fn assigns_key(plan: &ModifyPlan) -> bool {
 
 /// Returns the mode in which an UPDATE or DELETE locks `rows`. They matter only to an UPDATE of a key column, which
 /// needs a stronger lock if the value really changes.
-fn lock_mode(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<RowLockMode> {
-    if !assigns_key(plan) {
+fn write_lock_mode(
+    plan: &ModifyPlan,
+    state: &ExecutionState<'_>,
+    rows: Vec<(Bytes, Vec<Datum>)>,
+) -> SqlResult<RowLockMode> {
+    if !assigns_key_column(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    Ok(plan.target.update_lock(&old_and_new_rows(plan, state, rows)?))
+    Ok(plan.target.update_lock(&compute_row_changes(plan, state, rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
@@ -432,36 +437,38 @@ async fn rows_to_change(
 
     // A statement that would first read its row at a snapshot may lock it in one round trip instead. For that it
     // guesses the row from a hint: this node's own, possibly stale, replica.
-    if (plan.selection.filter.is_some() || assigns_key(plan))
+    if (plan.selection.filter.is_some() || assigns_key_column(plan))
         && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, state)
-        && let Some(row) =
-            Box::pin(lookup.lock(|key, row| lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok())).await?
+        && let Some(row) = Box::pin(
+            lookup.lock_hinted_row(|key, row| write_lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok()),
+        )
+        .await?
     {
         return Ok(vec![row]);
     }
 
-    let keys = row_keys(points, &plan.selection, &plan.target, txn, &state.env(&[])).await?;
+    let keys = resolve_primary_keys(points, &plan.selection, &plan.target, txn, &state.env(&[])).await?;
     let Some(locking) = state.locking(plan.target.table.storage_id) else {
-        return snapshot_rows(&plan.target, &plan.selection, state, txn, keys).await;
+        return read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys).await;
     };
 
     // Try to read the row from a local follower without locking it; the commit then verifies that it was current. Do
     // not do this for an UPDATE of a key column, which must take a stronger row lock.
     if let [key] = &keys[..]
         && state.may_speculate
-        && !assigns_key(plan)
+        && !assigns_key_column(plan)
         && let Some(value) = Box::pin(txn.get_speculative(key)).await
     {
         return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
     }
 
     // The lock mode for an assignment to a key column depends on whether the value changes, so read the rows first.
-    let visible_rows = if assigns_key(plan) {
-        Box::pin(snapshot_rows(&plan.target, &plan.selection, state, txn, keys.clone())).await?
+    let visible_rows = if assigns_key_column(plan) {
+        Box::pin(read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys.clone())).await?
     } else {
         Vec::new()
     };
-    let mode = lock_mode(plan, state, visible_rows)?;
+    let mode = write_lock_mode(plan, state, visible_rows)?;
 
     let lock = |keys: Vec<Bytes>| async move {
         let rows = if may_violate_constraint(plan, state.params) {
@@ -471,8 +478,16 @@ async fn rows_to_change(
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    lock_rows(&plan.target, &plan.selection, state, txn, keys, RowLockOptions { mode, on_locked: OnLocked::Wait }, lock)
-        .await
+    lock_rows(
+        &plan.target,
+        &plan.selection,
+        state,
+        txn,
+        keys,
+        RowLockOptions { mode, wait_policy: OnLocked::Wait },
+        lock,
+    )
+    .await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
@@ -483,16 +498,16 @@ fn may_violate_constraint(plan: &ModifyPlan, params: &[Datum]) -> bool {
     !plan.target.checks.is_empty()
         || !plan.target.not_valid_not_nulls.is_empty()
         || table.family.partition.is_some()
-        || assignments.iter().any(|(at, scalar)| !table.columns[*at].nullable && is_null(scalar, params))
+        || assignments.iter().any(|(at, scalar)| !table.columns[*at].nullable && is_always_null(scalar, params))
 }
 
 /// Whether an expression is NULL for every row.
-fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
+fn is_always_null(scalar: &Scalar, params: &[Datum]) -> bool {
     match scalar {
         Scalar::Literal(value) => value.is_null(),
         Scalar::Param(at) => params.get(*at).is_some_and(Datum::is_null),
-        Scalar::Fit(inner, _) => is_null(inner, params),
-        Scalar::Call(_, arguments) => arguments.iter().any(|argument| is_null(argument, params)),
+        Scalar::Fit(inner, _) => is_always_null(inner, params),
+        Scalar::Call(_, arguments) => arguments.iter().any(|argument| is_always_null(argument, params)),
         _ => false,
     }
 }
@@ -512,16 +527,17 @@ async fn lock_checking_constraints_before_wait(
         Err(blocked_key) => blocked_key,
     };
 
-    let visible_rows = snapshot_rows(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
+    let visible_rows = read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
     // Check only the rows up to the blocked one, which a row-by-row UPDATE would have reached before its wait.
-    for change in old_and_new_rows(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key) {
+    for change in compute_row_changes(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key)
+    {
         plan.target.check_row(&change.row, state.settings)?;
     }
     locking.lock(txn, keys, mode, false).await
 }
 
 /// Returns the rows under `keys` that the snapshot sees and that pass the WHERE filter.
-async fn snapshot_rows(
+async fn read_rows_at_snapshot(
     target: &Target,
     selection: &Selection,
     state: &ExecutionState<'_>,
@@ -548,7 +564,7 @@ async fn snapshot_rows(
 /// How strongly rows are locked, and what happens at a row that another transaction has locked.
 struct RowLockOptions {
     mode: RowLockMode,
-    on_locked: OnLocked,
+    wait_policy: OnLocked,
 }
 
 /// Locks the rows under `keys` by calling `lock`. Returns the newest version of each row, if it passes the filter.
@@ -561,7 +577,7 @@ async fn lock_rows<L>(
     state: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
-    RowLockOptions { mode, on_locked }: RowLockOptions,
+    RowLockOptions { mode, wait_policy: on_locked }: RowLockOptions,
     lock: impl FnOnce(Vec<Bytes>) -> L,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>>
 where
@@ -569,7 +585,7 @@ where
 {
     let keeps_snapshot = state.locking.as_ref().is_some_and(|locking| locking.isolation.keeps_snapshot());
     if keeps_snapshot || selection.filter.is_some() {
-        let visible_rows = snapshot_rows(target, selection, state, txn, keys).await?;
+        let visible_rows = read_rows_at_snapshot(target, selection, state, txn, keys).await?;
         keys = visible_rows.into_iter().map(|(key, _)| key).collect();
     }
 

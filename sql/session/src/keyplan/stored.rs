@@ -24,45 +24,47 @@ pub enum Value<'a> {
 pub struct StoredRows {
     plan: Arc<KeyPlan>,
     /// For each result column, its position in the table. The positions are ascending.
-    columns: Arc<[usize]>,
-    rows: Vec<(Bytes, Bytes)>,
+    column_positions: Arc<[usize]>,
+    encoded_rows: Vec<(Bytes, Bytes)>,
 }
 
 impl StoredRows {
     pub(super) fn new(plan: Arc<KeyPlan>, columns: Arc<[usize]>, rows: Vec<(Bytes, Bytes)>) -> Self {
-        StoredRows { plan, columns, rows }
+        StoredRows { plan, column_positions: columns, encoded_rows: rows }
     }
 
     /// Returns the number of rows.
     pub fn count(&self) -> usize {
-        self.rows.len()
+        self.encoded_rows.len()
     }
 
     /// Returns a copy of the rows in this range.
     pub fn slice(&self, rows: Range<usize>) -> Self {
-        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.columns), self.rows[rows].to_vec())
+        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.column_positions), self.encoded_rows[rows].to_vec())
     }
 
     /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> Self {
-        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.columns), self.rows.split_off(at))
+        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.column_positions), self.encoded_rows.split_off(at))
     }
 
     /// Returns the memory used, in bytes.
     pub fn bytes(&self) -> usize {
-        size_of_val(&*self.rows) + self.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
+        size_of_val(&*self.encoded_rows)
+            + self.encoded_rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
     }
 
     /// The values of a row, in the order of the result. Fails with XX001 when the row does not decode.
     pub fn values(&self, row: usize) -> SqlResult<Vec<Value<'_>>> {
-        let (key, stored) = &self.rows[row];
+        let (key, stored) = &self.encoded_rows[row];
         let target = self.plan.target();
 
         // The result column of a table column. Leading columns often keep their position, which saves the search.
-        let place =
-            |at: usize| if self.columns.get(at) == Some(&at) { Ok(at) } else { self.columns.binary_search(&at) };
+        let place = |at: usize| {
+            if self.column_positions.get(at) == Some(&at) { Ok(at) } else { self.column_positions.binary_search(&at) }
+        };
 
-        let mut values = Vec::from_iter(self.columns.iter().map(|_| Value::Datum(Datum::Null)));
+        let mut values = Vec::from_iter(self.column_positions.iter().map(|_| Value::Datum(Datum::Null)));
         target.codec.cells(
             key,
             StoredValue::Shared(stored),
@@ -83,9 +85,9 @@ impl StoredRows {
 
     /// Decodes the value at this row and result column.
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
-        let (key, stored) = &self.rows[row];
+        let (key, stored) = &self.encoded_rows[row];
         let target = self.plan.target();
-        let position = self.columns[column];
+        let position = self.column_positions[column];
 
         let mut value = Datum::Null;
         target.codec.cells(

@@ -26,7 +26,7 @@ use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner}
 /// Maximum estimated size of the statement cache. Enough for a few thousand statements.
 const MAX_CACHE_BYTES: usize = 64 << 20;
 /// A cache entry with a plan is estimated to take this many times the memory of one without.
-const PLAN_SIZE_FACTOR: usize = 32;
+const PLANNED_ENTRY_SIZE_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// How many times the cache tries to turn a statement's literals into parameters before it gives up.
@@ -46,29 +46,35 @@ pub struct CacheScope<'a> {
 #[derive(PartialEq, Eq, Hash)]
 struct CacheKey {
     text: String,
-    is_shape: bool,
+    has_literals_stripped: bool,
     /// The types of the declared parameters, or of the literals that were stripped from the text.
-    types: Vec<PgType>,
+    parameter_types: Vec<PgType>,
     path_and_role: SearchPathAndRole,
-    settings: Arc<str>,
+    analysis_settings: Arc<str>,
 }
 
 impl CacheScope<'_> {
     /// Returns the cache key; `None` if the text is too long or the catalog is private to the session.
-    fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
+    fn cache_key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
         if self.catalog.private || text.as_ref().len() > normalise::MAX_SHAPE_BYTES {
             return None;
         }
 
         let path_and_role = self.catalog.searched().clone();
         let settings = Arc::clone(self.settings_key);
-        Some(CacheKey { text: text.into(), is_shape, types, path_and_role, settings })
+        Some(CacheKey {
+            text: text.into(),
+            has_literals_stripped: is_shape,
+            parameter_types: types,
+            path_and_role,
+            analysis_settings: settings,
+        })
     }
 
-    fn shape_key(&self, sql: &str) -> Option<(CacheKey, Vec<Literal>)> {
+    fn key_without_literals(&self, sql: &str) -> Option<(CacheKey, Vec<Literal>)> {
         let shape = normalise::shape(sql)?;
         let types = shape.literals.iter().map(|literal| literal.literal_type(sql)).collect();
-        Some((self.key(shape.text, true, types)?, shape.literals))
+        Some((self.cache_key(shape.text, true, types)?, shape.literals))
     }
 
     /// Parses literals as values of these types. Returns `None` if one is invalid; the statement then bypasses the
@@ -96,33 +102,33 @@ struct CacheEntry {
     plan: Option<Arc<StatementPlan>>,
     /// The parsed statement and the context of its analysis, for analysing it again later. Set only if the entry's key
     /// is the statement's exact text.
-    source: Option<(Command, Arc<Analysis>)>,
+    parsed_statement: Option<(Command, Arc<Analysis>)>,
     /// For each literal: its text while that has been the same in every run, or `None` once it has varied and become a
     /// parameter. Empty for a statement that is cached by its exact text.
-    constants: Vec<Option<String>>,
+    unvarying_literals: Vec<Option<String>>,
     /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
     /// attempt is not repeated at the same version.
     key_plan_failed_at_version: Option<u64>,
     /// How many times planning with parameters in place of the varying literals has failed.
-    failures: u8,
+    parameterize_failures: u8,
 }
 
 impl CacheEntry {
     /// Creates the entry of a statement that is cached by its exact text.
     fn for_exact_text(plan: &Arc<StatementPlan>, command: &Command, analysis: &Arc<Analysis>) -> Self {
         let source = Some((command.clone(), Arc::clone(analysis)));
-        CacheEntry { plan: Some(Arc::clone(plan)), source, ..CacheEntry::default() }
+        CacheEntry { plan: Some(Arc::clone(plan)), parsed_statement: source, ..CacheEntry::default() }
     }
 
     /// Returns the plan and the parameter values for `sql`, a statement of this entry's shape, if the plan serves it.
-    fn instance(
+    fn plan_and_params_for(
         &self,
         sql: &str,
         literals: &[Literal],
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
         // The plan has some literals built in as constants. It serves `sql` only if those are the same there.
-        let pairs = || literals.iter().zip(&self.constants);
+        let pairs = || literals.iter().zip(&self.unvarying_literals);
         let has_other_constant = pairs().any(|(literal, constant)| {
             constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
         });
@@ -135,9 +141,9 @@ impl CacheEntry {
         scope.parse_literals(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
-    fn bytes(&self, key: &CacheKey) -> usize {
-        let texts = key.text.len() + self.constants.iter().flatten().map(String::len).sum::<usize>();
-        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { PLAN_SIZE_FACTOR } else { 1 }
+    fn estimated_bytes(&self, key: &CacheKey) -> usize {
+        let texts = key.text.len() + self.unvarying_literals.iter().flatten().map(String::len).sum::<usize>();
+        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { PLANNED_ENTRY_SIZE_FACTOR } else { 1 }
     }
 
     fn valid_plan(&self, catalog: &Arc<CatalogSnapshot>) -> Option<Arc<StatementPlan>> {
@@ -145,10 +151,10 @@ impl CacheEntry {
     }
 }
 
-type Entries = AgingCache<CacheKey, Arc<CacheEntry>>;
+type EntriesByKey = AgingCache<CacheKey, Arc<CacheEntry>>;
 
 /// An LRU cache of planned statements, and the estimated total bytes of its entries.
-pub(super) struct StatementCache(Mutex<(Entries, usize)>);
+pub(super) struct StatementCache(Mutex<(EntriesByKey, usize)>);
 
 impl Default for StatementCache {
     fn default() -> Self {
@@ -161,10 +167,10 @@ impl StatementCache {
         self.0.lock().0.get(key).cloned()
     }
 
-    fn evict(&self, remove: impl FnOnce(&mut Entries) -> Vec<(CacheKey, Arc<CacheEntry>)>) {
+    fn evict(&self, remove: impl FnOnce(&mut EntriesByKey) -> Vec<(CacheKey, Arc<CacheEntry>)>) {
         let mut cache = self.0.lock();
         let evicted = remove(&mut cache.0);
-        cache.1 -= evicted.iter().map(|(key, entry)| entry.bytes(key)).sum::<usize>();
+        cache.1 -= evicted.iter().map(|(key, entry)| entry.estimated_bytes(key)).sum::<usize>();
         // Release the mutex before the plans are freed.
         drop(cache);
     }
@@ -178,16 +184,16 @@ impl StatementCache {
         // Declared before the mutex guard, so that evicted plans are dropped after the mutex is released.
         let mut displaced = Vec::new();
         let (entries, bytes) = &mut *self.0.lock();
-        *bytes += entry.bytes(&key);
+        *bytes += entry.estimated_bytes(&key);
         if let Some((key, replaced)) = entries.push(key, Arc::new(entry)) {
-            *bytes -= replaced.bytes(&key);
+            *bytes -= replaced.estimated_bytes(&key);
             displaced.push(replaced);
         }
 
         while *bytes > MAX_CACHE_BYTES
             && let Some((key, evicted)) = entries.pop_lru()
         {
-            *bytes -= evicted.bytes(&key);
+            *bytes -= evicted.estimated_bytes(&key);
             displaced.push(evicted);
         }
     }
@@ -216,8 +222,8 @@ impl StatementPlanner {
         declared: &[PgType],
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Command, Arc<Analysis>)> {
-        let entry = self.cache.get(&scope.key(sql, false, declared.to_vec())?)?;
-        let (command, analysis) = entry.source.clone()?;
+        let entry = self.cache.get(&scope.cache_key(sql, false, declared.to_vec())?)?;
+        let (command, analysis) = entry.parsed_statement.clone()?;
         Some((entry.valid_plan(scope.catalog)?, command, analysis))
     }
 
@@ -232,7 +238,7 @@ impl StatementPlanner {
         analysis: &Arc<Analysis>,
         scope: CacheScope<'_>,
     ) {
-        let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_cacheable(plan)) else { return };
+        let Some(key) = scope.cache_key(sql, false, declared.to_vec()).filter(|_| is_cacheable(plan)) else { return };
         let is_known = self.cache.get(&key).is_some();
         let entry = if is_known { CacheEntry::for_exact_text(plan, command, analysis) } else { CacheEntry::default() };
         self.cache.put(key, entry);
@@ -241,10 +247,10 @@ impl StatementPlanner {
     /// Looks up a simple-protocol statement by its shape (its text without literals), or else by its text. Returns the
     /// plan, and the values of the literals that are the plan's parameters.
     pub fn find_simple(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
-        if let Some((key, literals)) = scope.shape_key(sql) {
+        if let Some((key, literals)) = scope.key_without_literals(sql) {
             // The text of an unknown shape is not looked up, because shapes are recorded first.
             let entry = self.cache.get(&key)?;
-            if let Some(instance) = entry.instance(sql, &literals, scope) {
+            if let Some(instance) = entry.plan_and_params_for(sql, &literals, scope) {
                 return Some(instance);
             }
         }
@@ -267,22 +273,22 @@ impl StatementPlanner {
             return;
         }
 
-        let Some((key, literals)) = scope.shape_key(sql) else {
+        let Some((key, literals)) = scope.key_without_literals(sql) else {
             return self.offer_text(sql, command, &[], plan, analysis, scope);
         };
 
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
         let Some(cached) = self.cache.get(&key) else {
             let constants = texts.map(|text| Some(text.to_owned())).collect();
-            return self.cache.put(key, CacheEntry { constants, ..CacheEntry::default() });
+            return self.cache.put(key, CacheEntry { unvarying_literals: constants, ..CacheEntry::default() });
         };
 
         // Try for a plan that serves the whole shape, and also offer this plan under the statement's exact text.
-        let is_same_text = texts.map(Some).eq(cached.constants.iter().map(Option::as_deref));
+        let is_same_text = texts.map(Some).eq(cached.unvarying_literals.iter().map(Option::as_deref));
         self.try_cache_parameterized(sql, (key, &literals), &cached, plan, analysis, scope);
         if !is_same_text {
             self.offer_text(sql, command, &[], plan, analysis, scope);
-        } else if let Some(key) = scope.key(sql, false, Vec::new()) {
+        } else if let Some(key) = scope.cache_key(sql, false, Vec::new()) {
             // The shape's entry has stood for this text, so this is already the text's second use.
             self.cache.put(key, CacheEntry::for_exact_text(plan, command, analysis));
         }
@@ -310,17 +316,18 @@ impl StatementPlanner {
             PlanKind::Key(_) if cached.key_plan_failed_at_version == version => return,
             PlanKind::Key(_) => {
                 // In a key plan all literals become parameters.
-                let text = template_text(sql, literals);
-                let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
+                let text = parameterized_sql(sql, literals);
+                let plan =
+                    self.compile_parameterized_key_plan(&text, &key.parameter_types, scope.catalog).map(Arc::new);
                 CacheEntry {
                     plan,
-                    constants: vec![None; literals.len()],
+                    unvarying_literals: vec![None; literals.len()],
                     key_plan_failed_at_version: version,
                     ..CacheEntry::default()
                 }
             }
             _ => {
-                let entry = Self::query_shape_entry(sql, literals, cached, valid_plan, plan, analysis, scope);
+                let entry = Self::next_parameterized_entry(sql, literals, cached, valid_plan, plan, analysis, scope);
                 let Some(entry) = entry else { return };
                 entry
             }
@@ -330,7 +337,7 @@ impl StatementPlanner {
 
     /// Returns the next cache entry for the shape of a statement that the executor runs; `None` if `cached` is to
     /// stay. `valid_plan` is the plan of `cached`, if that is still valid.
-    fn query_shape_entry(
+    fn next_parameterized_entry(
         sql: &str,
         literals: &[Literal],
         cached: &CacheEntry,
@@ -342,7 +349,7 @@ impl StatementPlanner {
         // A literal stays a constant only while its text has been the same in every run.
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
         let constants: Vec<_> = texts
-            .zip(&cached.constants)
+            .zip(&cached.unvarying_literals)
             .map(|(text, constant)| constant.clone().filter(|constant| constant == text))
             .collect();
         let varying: Vec<_> = literals
@@ -352,18 +359,20 @@ impl StatementPlanner {
             .map(|(literal, _)| *literal)
             .collect();
 
-        let is_up_to_date = valid_plan.is_some() && constants == cached.constants;
-        if varying.is_empty() || cached.failures == MAX_PARAMETERIZE_ATTEMPTS || is_up_to_date {
+        let is_up_to_date = valid_plan.is_some() && constants == cached.unvarying_literals;
+        if varying.is_empty() || cached.parameterize_failures == MAX_PARAMETERIZE_ATTEMPTS || is_up_to_date {
             return None;
         }
 
         // After a failure, keep the old plan and constants, and count the attempt.
-        let entry = match Self::parameterize(sql, &varying, plan, analysis, scope) {
-            Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
+        let entry = match Self::plan_parameterized(sql, &varying, plan, analysis, scope) {
+            Some(plan) => {
+                CacheEntry { plan: Some(Arc::new(plan)), unvarying_literals: constants, ..CacheEntry::default() }
+            }
             None => CacheEntry {
                 plan: valid_plan,
-                constants: cached.constants.clone(),
-                failures: cached.failures + 1,
+                unvarying_literals: cached.unvarying_literals.clone(),
+                parameterize_failures: cached.parameterize_failures + 1,
                 ..CacheEntry::default()
             },
         };
@@ -372,7 +381,7 @@ impl StatementPlanner {
 
     /// Plans the statement with parameters in place of the `varying` literals. Returns `None` if that would change its
     /// meaning, as it would for `ORDER BY 1`.
-    fn parameterize(
+    fn plan_parameterized(
         sql: &str,
         varying: &[Literal],
         instance: &StatementPlan,
@@ -383,7 +392,7 @@ impl StatementPlanner {
 
         let declared = Vec::from_iter(varying.iter().map(|literal| literal.literal_type(sql)));
         let template =
-            QueryStatement::analyze(&template_text(sql, varying), catalog, &declared, session_snapshot).ok()?;
+            QueryStatement::analyze(&parameterized_sql(sql, varying), catalog, &declared, session_snapshot).ok()?;
         let types = &template.parameter_types;
         if template.has_domain_parameters || !types.iter().all(|pg_type| is_parameterizable_type(*pg_type)) {
             return None;
@@ -408,7 +417,7 @@ fn is_cacheable(plan: &StatementPlan) -> bool {
 
     match &plan.kind {
         PlanKind::Query(statement) => {
-            let is_repeatable = statement.notices.is_empty() && !statement.lookups.reads_clock;
+            let is_repeatable = statement.notices.is_empty() && !statement.catalog_lookups.reads_clock;
             is_repeatable && statement.tag != Some("DO") && statement.queries.len() == 1
         }
         PlanKind::Key(_) => true,
@@ -428,7 +437,7 @@ fn is_parameterizable_type(pg_type: PgType) -> bool {
 }
 
 /// Returns `sql` with `$n` in place of these literals.
-fn template_text(sql: &str, literals: &[Literal]) -> String {
+fn parameterized_sql(sql: &str, literals: &[Literal]) -> String {
     let mut text = String::new();
     let mut copied_until = 0;
     for (number, literal) in (1..).zip(literals) {

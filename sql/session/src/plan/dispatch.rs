@@ -32,23 +32,23 @@ use crate::{
 #[derive(Default)]
 pub struct StatementPlanner {
     pub(super) cache: StatementCache,
-    runs: AtomicU64,
+    planning_count: AtomicU64,
 }
 
 impl StatementPlanner {
     /// Returns how many times a statement was compiled or planned. Running a cached plan does not count.
     pub fn runs(&self) -> u64 {
-        self.runs.load(Ordering::Relaxed)
+        self.planning_count.load(Ordering::Relaxed)
     }
 
     /// Adds one to [`Self::runs`].
     pub fn count_run(&self) {
-        self.runs.fetch_add(1, Ordering::Relaxed);
+        self.planning_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Compiles a statement to a key plan (direct key accesses), if possible. The literals in `text` are already
     /// replaced by parameters, which have these `types`.
-    pub(super) fn compile_shape(
+    pub(super) fn compile_parameterized_key_plan(
         &self,
         text: &str,
         types: &[PgType],
@@ -56,7 +56,7 @@ impl StatementPlanner {
     ) -> Option<StatementPlan> {
         // Parsing fails if a parameter has replaced a literal that the grammar requires.
         let Ok(Command::Sql(statement, parsed)) = parse_one(text) else { return None };
-        let plan = self.key_plan(&statement, &parsed, catalog, StatementInputs::new(types, None))?;
+        let plan = self.try_compile_key_plan(&statement, &parsed, catalog, StatementInputs::new(types, None))?;
         (plan.param_types.len() == types.len()).then_some(plan)
     }
 
@@ -87,7 +87,7 @@ impl StatementPlanner {
                 let cursor = &declare.cursor;
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
                 let query = query.map_err(|error| error.shifted(cursor.query_at as u32))?;
-                check_cursor(cursor, &query)?;
+                check_cursor_query(cursor, &query)?;
 
                 // DECLARE has the parameters of its query.
                 let plan = StatementPlan::from_kind(PlanKind::Declare(Arc::clone(declare)));
@@ -118,7 +118,7 @@ impl StatementPlanner {
                 // executor.
                 let settings = values::input_settings(options.session_snapshot);
                 let inputs = StatementInputs::new(options.declared, Some(settings));
-                match self.key_plan(statement, parsed, catalog, inputs) {
+                match self.try_compile_key_plan(statement, parsed, catalog, inputs) {
                     Some(plan) => Ok(plan),
                     None => self.analyze_parsed(sql, parsed, catalog, options),
                 }
@@ -126,9 +126,9 @@ impl StatementPlanner {
         }
     }
 
-    /// Compiles a candidate to a key plan. Returns `None` if it needs the executor, and also if it is wrong or forbidden,
-    /// because the analyser reports every error.
-    fn key_plan(
+    /// Compiles a candidate to a key plan. Returns `None` if it needs the executor, and also if it is wrong or
+    /// forbidden, because the analyser reports every error.
+    fn try_compile_key_plan(
         &self,
         statement: &Statement,
         parsed: &pg::ParsedStatement,
@@ -257,7 +257,7 @@ fn has_triggers_or_rules(plan: &StatementPlan, catalog: &CatalogSnapshot) -> boo
 }
 
 /// Checks the query of a cursor. Fails with 0A000 if it changes rows, or locks rows in a WITH HOLD or SCROLL cursor.
-fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<()> {
+fn check_cursor_query(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<()> {
     let unsupported = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
 
     if query.changes_rows() {

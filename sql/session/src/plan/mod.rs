@@ -219,7 +219,7 @@ impl StatementPlan {
         let has_effects =
             |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::overrides::is_sessions);
         Ok(StatementPlan {
-            fields: statement.fields()?,
+            fields: statement.result_fields()?,
             tables: statement.queries.iter().flat_map(|query| &query.tables).copied().collect(),
             writes: statement.queries.iter().any(|query| query.writes || query.locks_rows),
             volatile: statement.queries.iter().any(has_effects),
@@ -265,10 +265,10 @@ impl StatementPlan {
 
     /// Returns whether both plans have result columns of the same names and types.
     pub fn same_result(&self, other: &StatementPlan) -> bool {
-        fn columns(plan: &StatementPlan) -> Option<Vec<(&str, ColumnType)>> {
+        fn result_columns(plan: &StatementPlan) -> Option<Vec<(&str, ColumnType)>> {
             plan.fields.as_ref().map(|fields| fields.iter().map(|field| (&*field.name, field.column_type)).collect())
         }
-        columns(self) == columns(other)
+        result_columns(self) == result_columns(other)
     }
 
     /// Returns whether the statement changes rows, directly or in a WITH clause.

@@ -38,8 +38,8 @@ pub struct QueryStatement {
     /// The warnings that the analysis has raised. Their positions are byte offsets in the statement's text.
     pub notices: Vec<pg::Error>,
     /// What the analysis has looked up in the catalog.
-    pub(super) lookups: Lookups,
-    valid_for: ValidCatalog,
+    pub(super) catalog_lookups: Lookups,
+    valid_catalog: ValidCatalog,
 }
 
 fn not_a_query_error() -> SqlError {
@@ -47,7 +47,7 @@ fn not_a_query_error() -> SqlError {
 }
 
 /// Parses a text with PostgreSQL's grammar. Fails with 42601, and with 0A000 unless it is exactly one statement.
-fn parse_single(sql: &str) -> SqlResult<pg::ParsedStatement> {
+fn parse_single_statement(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let mut statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     statements.pop().filter(|_| statements.is_empty()).ok_or_else(not_a_query_error)
 }
@@ -61,7 +61,7 @@ impl QueryStatement {
         declared: &[PgType],
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
-        Self::analyze_parsed(&parse_single(sql)?, sql, catalog, declared, session_snapshot)
+        Self::analyze_parsed(&parse_single_statement(sql)?, sql, catalog, declared, session_snapshot)
     }
 
     /// Like [`Self::analyze`], for a statement that has been parsed from `sql`.
@@ -93,7 +93,8 @@ impl QueryStatement {
         let write_kind = parsed.write_kind();
         let no_copy = copy_error.map(SqlError::from);
         let tag = parsed.is_call().then_some("CALL");
-        let mut analyzed = QueryStatement { main, tag, write_kind, no_copy, notices, lookups, ..Self::default() };
+        let mut analyzed =
+            QueryStatement { main, tag, write_kind, no_copy, notices, catalog_lookups: lookups, ..Self::default() };
         // Rewrite rules may have turned the statement into several queries.
         for statement in statements {
             let query = CachedQuery::new(statement, sql.into(), catalog)?;
@@ -136,11 +137,11 @@ impl QueryStatement {
             return true;
         }
 
-        // The full check is costly, so `valid_for` remembers the catalog for which it has passed.
-        self.valid_for.check(catalog, || {
+        // The full check is costly, so `valid_catalog` remembers the catalog for which it has passed.
+        self.valid_catalog.check(catalog, || {
             !self.queries.is_empty()
                 && self.queries.iter().all(|query| query.is_valid(catalog))
-                && self.lookups.is_valid(&**catalog)
+                && self.catalog_lookups.is_valid(&**catalog)
         })
     }
 
@@ -152,12 +153,12 @@ impl QueryStatement {
     }
 
     /// Returns the result columns for RowDescription; `None` if the statement returns no rows.
-    pub(super) fn fields(&self) -> SqlResult<Option<Arc<[Field]>>> {
+    pub(super) fn result_fields(&self) -> SqlResult<Option<Arc<[Field]>>> {
         let has_result = |query: &&Arc<CachedQuery>| match &query.statement().query().write {
             Some(write) => write.returning.is_some(),
             None => self.tag.is_none() || query.column_types.iter().any(|oid| *oid != pg::oid::VOID),
         };
-        self.main_query().filter(has_result).map(|query| fields_of(query)).transpose()
+        self.main_query().filter(has_result).map(|query| result_fields_of(query)).transpose()
     }
 
     /// Returns the position and the columns of the SELECT among the actions of the statement's rules, whose rows the
@@ -170,19 +171,19 @@ impl QueryStatement {
         let others = (0..self.queries.len()).filter(|at| Some(*at) != self.main);
         let mut selects = others.filter(|at| self.queries[*at].statement().is_select_action());
         let Some(at) = selects.next() else { return Ok(None) };
-        if selects.next().is_some() || self.fields()?.is_some() {
+        if selects.next().is_some() || self.result_fields()?.is_some() {
             return Err(SqlError::unsupported("a statement whose rules make it return several results"));
         }
-        Ok(Some((at, fields_of(&self.queries[at])?)))
+        Ok(Some((at, result_fields_of(&self.queries[at])?)))
     }
 }
 
-fn fields_of(query: &CachedQuery) -> SqlResult<Arc<[Field]>> {
-    query.statement().columns().into_iter().map(|column| field(column, query.catalog())).collect()
+fn result_fields_of(query: &CachedQuery) -> SqlResult<Arc<[Field]>> {
+    query.statement().columns().into_iter().map(|column| describe_result_column(column, query.catalog())).collect()
 }
 
 /// Describes a result column of the analyser for the client, with the table column that it comes from, if any.
-fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
+fn describe_result_column(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     // Report the row type of a view, or of a table if no column has that type, to the client as `record`. Likewise a
     // composite type that contains a view's row type.
     let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();

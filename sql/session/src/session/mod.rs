@@ -33,7 +33,7 @@
 //! | [`SessionView`] | [`Session::view`] | read the catalog, the settings and the time |
 //! | [`TransactionAccess`] | [`Session::transaction`] | also open the transaction, read, write and lock in it, and raise notices |
 //! | [`SettingsEditor`] | [`Session::settings_editor`] | also change settings and roles |
-//! | [`Preparer`] | [`Session::preparer`] | use the transaction, and plan statements |
+//! | [`StatementPreparer`] | [`Session::preparer`] | use the transaction, and plan statements |
 //!
 //! | folder | |
 //! | --- | --- |
@@ -77,7 +77,7 @@ use table::counters::Counter;
 
 use self::{
     copy::CopyIn,
-    parts::Preparer,
+    parts::StatementPreparer,
     protocol::{
         batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
     },
@@ -100,7 +100,7 @@ pub use self::{
 };
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
-const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
+const TEMP_CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// The transaction status that ReadyForQuery reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +147,7 @@ pub struct Session {
     transaction: Transaction,
     statements: PreparedStatements,
     portals: Portals,
-    active: ActiveWork,
+    active_work: ActiveWork,
     /// The last statement of a Query message that has completed, kept for [`Session::take_finished_statement`].
     finished_statement: Option<Arc<protocol::portal::PreparedStatement>>,
     copy_in: Option<Box<CopyIn>>,
@@ -169,7 +169,7 @@ const _: () = {
             transaction,
             statements,
             portals,
-            active,
+            active_work: active,
             finished_statement,
             copy_in,
             outbox,
@@ -220,7 +220,7 @@ impl Session {
             transaction,
             statements: PreparedStatements::default(),
             portals: Portals::default(),
-            active: ActiveWork::Nothing,
+            active_work: ActiveWork::Nothing,
             finished_statement: None,
             copy_in: None,
             outbox: Outbox::default(),
@@ -244,13 +244,13 @@ impl Session {
 
     /// [`Session::next`] without the allocation, for the SQL port. Each crate that awaits it compiles its whole future.
     pub async fn next_unboxed(&mut self) -> SqlResult<Option<Step>> {
-        match std::mem::replace(&mut self.active, ActiveWork::Nothing) {
+        match std::mem::replace(&mut self.active_work, ActiveWork::Nothing) {
             ActiveWork::Nothing => Ok(None),
             ActiveWork::Portal(name, left) => {
                 self.next_portal_step(name, left).await.inspect_err(|_| self.copy_in = None)
             }
             ActiveWork::Batch(batch) => batch.next_step(self).await.inspect_err(|_| self.abort_implicit_transaction()),
-            ActiveWork::Simple(queue) => self.next_queue_step(queue).boxed().await.inspect_err(|_| {
+            ActiveWork::Simple(queue) => self.next_simple_query_step(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.abort_implicit_transaction();
             }),
@@ -272,11 +272,11 @@ impl Session {
 
         // Forget the interrupted work: its queries, their writes to new tables, and the settings of the functions that
         // they had entered.
-        self.active = ActiveWork::Nothing;
+        self.active_work = ActiveWork::Nothing;
         self.copy_in = None;
         self.transaction.active_queries = Vec::new();
         self.transaction.fills = Default::default();
-        self.settings.leave_frames(0);
+        self.settings.leave_function_frames(0);
         self.portals.close_unheld();
         self.rollback();
 
@@ -289,7 +289,7 @@ impl Session {
 
     /// Ends whatever the session is doing, and rolls back its transaction.
     pub fn abort(&mut self) {
-        self.active = ActiveWork::Nothing;
+        self.active_work = ActiveWork::Nothing;
         self.copy_in = None;
         self.rollback();
     }
@@ -357,7 +357,7 @@ impl Session {
 
     /// Returns the current settings for the client's socket.
     pub fn connection_settings(&self) -> ConnectionSettings {
-        self.settings.connection
+        self.settings.socket_settings
     }
 
     /// Returns the encoding of the text that the client sends and receives.
@@ -386,7 +386,7 @@ impl Session {
     /// the `Session` rolls back too, but leaves the temporary objects.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.active = ActiveWork::Nothing;
+            self.active_work = ActiveWork::Nothing;
             self.copy_in = None;
             self.portals.clear();
             self.rollback();
@@ -394,7 +394,7 @@ impl Session {
             // The cleanup has a time limit of its own, instead of the client's timeouts.
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;
-            self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
+            self.deadline = Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT);
             self.drop_temp_objects().await;
             self.log().log_disconnection();
         })

@@ -58,7 +58,7 @@ pub struct SettingsEditor<'a> {
 }
 
 /// Plans a session's statements, and replans them after a change of the catalog. It runs none of them.
-pub(super) struct Preparer<'a> {
+pub(super) struct StatementPreparer<'a> {
     pub access: TransactionAccess<'a>,
     pub node: &'a SqlNode,
     pub statements: &'a mut PreparedStatements,
@@ -108,12 +108,12 @@ impl Session {
         }
     }
 
-    pub(super) fn preparer(&mut self) -> Preparer<'_> {
+    pub(super) fn preparer(&mut self) -> StatementPreparer<'_> {
         let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, .. } = self;
         let deadline = self.deadline;
         let access =
             TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline };
-        Preparer { access, node: &self.node, statements: &mut self.statements, portals: &self.portals }
+        StatementPreparer { access, node: &self.node, statements: &mut self.statements, portals: &self.portals }
     }
 
     /// Short for [`SessionView::snapshot`].

@@ -27,7 +27,7 @@ const MAX_CACHED_CATALOG_VIEWS: usize = 4;
 #[derive(Default)]
 pub(crate) struct NameResolution {
     /// The cached views of the catalog, one for each user and search path, the most recently used first.
-    views: Mutex<Vec<CachedCatalogView>>,
+    cached_catalog_views: Mutex<Vec<CachedCatalogView>>,
     /// Whether the session has created temporary objects.
     pub has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
@@ -35,12 +35,12 @@ pub(crate) struct NameResolution {
 }
 
 struct CachedCatalogView {
-    catalog: Arc<CatalogSnapshot>,
+    base_catalog: Arc<CatalogSnapshot>,
     search_path: Arc<[String]>,
     session_key: (SessionRoles, bool, Option<u64>),
-    view: Arc<CatalogSnapshot>,
+    session_catalog: Arc<CatalogSnapshot>,
     /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
-    schemas: Arc<[String]>,
+    effective_search_path: Arc<[String]>,
     /// The cached session state for evaluating expressions, and the `Settings::generation` that it was built at.
     session_snapshot: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
@@ -103,11 +103,16 @@ impl SessionView<'_> {
     }
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
-    pub(crate) fn settings_at(&self, now_us: i64) -> FormatSettings {
+    pub(crate) fn format_settings_at(&self, now_us: i64) -> FormatSettings {
         // `snapshot` is called for its side effect: it makes the current search path the first entry of
         // `self.name_resolution.views`.
         self.snapshot();
-        let search_path = self.name_resolution.views.lock().first().map(|cached| Arc::clone(&cached.schemas));
+        let search_path = self
+            .name_resolution
+            .cached_catalog_views
+            .lock()
+            .first()
+            .map(|cached| Arc::clone(&cached.effective_search_path));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
@@ -144,8 +149,8 @@ impl SessionView<'_> {
         let start = values::to_epoch(self.now_us());
 
         // The cache entry that `Self::snapshot` has just used is the first one.
-        let mut views = self.name_resolution.views.lock();
-        let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
+        let mut views = self.name_resolution.cached_catalog_views.lock();
+        let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.session_catalog, &catalog));
         let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
@@ -168,14 +173,14 @@ impl SessionView<'_> {
 
         // Drop the views of other catalog versions. A hit moves to the front, so the least recently used view is
         // evicted.
-        let mut views = self.name_resolution.views.lock();
-        views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
+        let mut views = self.name_resolution.cached_catalog_views.lock();
+        views.retain(|cached| Arc::ptr_eq(&cached.base_catalog, &catalog));
         let is_same = |cached: &CachedCatalogView| {
             cached.session_key == session_key && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
         };
         if let Some(index) = views.iter().position(is_same) {
             views[..=index].rotate_right(1);
-            return Arc::clone(&views[0].view);
+            return Arc::clone(&views[0].session_catalog);
         }
 
         views.truncate(MAX_CACHED_CATALOG_VIEWS - 1);
@@ -183,11 +188,11 @@ impl SessionView<'_> {
         let schemas = pg::authority::Authority::schemas(&*view).into();
         let search_path = Arc::clone(path);
         let cached = CachedCatalogView {
-            catalog,
+            base_catalog: catalog,
             search_path,
             session_key,
-            view: Arc::clone(&view),
-            schemas,
+            session_catalog: Arc::clone(&view),
+            effective_search_path: schemas,
             session_snapshot: None,
         };
         views.insert(0, cached);
@@ -214,7 +219,7 @@ impl SessionView<'_> {
 
     /// Returns the session's format settings, with the transaction's start time as the current time.
     pub fn timed_settings(&self) -> FormatSettings {
-        self.settings_at(self.now_us())
+        self.format_settings_at(self.now_us())
     }
 
     /// Returns the guard that interrupts the running statement.
@@ -225,7 +230,7 @@ impl SessionView<'_> {
     }
 
     /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
-    pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
+    pub(crate) fn settings_with_transaction_modes(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
             TransactionState::Open(open) => (open.read_only, open.deferrable),
@@ -251,7 +256,7 @@ impl SessionView<'_> {
 
     /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if
     /// there is no schema to create the table in.
-    pub(crate) fn resolve_new_name(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
+    pub(crate) fn resolve_new_relation_name(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
         let schema = catalog
             .seen_from(self.search_path_and_role(&catalog, true))

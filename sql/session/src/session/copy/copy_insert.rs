@@ -23,9 +23,9 @@ use crate::session::{Session, SessionView, query::QueryOptions};
 pub(crate) struct CopyInsert {
     table: Table,
     /// The positions of the copied columns.
-    columns: Vec<usize>,
+    column_positions: Vec<usize>,
     /// The condition of COPY's WHERE clause, and the text of the statement.
-    condition: Option<(Node, String)>,
+    where_clause: Option<(Node, String)>,
     rows: RowStore,
     /// The condition, if [`compile_condition`] can compile it.
     compiled_condition: Option<Expression>,
@@ -34,9 +34,9 @@ pub(crate) struct CopyInsert {
     /// The number of received rows that are known to fail the condition.
     pub excluded_rows: u64,
     /// With the option DEFAULT, whether each copied column has a default.
-    has_defaults: Option<Vec<bool>>,
+    has_default_by_column: Option<Vec<bool>>,
     /// With ON_ERROR ignore, the number of skipped lines. They are among `rows`, because they use up sequence values.
-    skipped_rows: Option<u64>,
+    skipped_row_count: Option<u64>,
 }
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
@@ -57,33 +57,33 @@ impl CopyInsert {
             copy.what.condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
         let mut insert = CopyInsert {
             table: Arc::clone(table),
-            columns,
-            condition: copy.what.parsed_condition.clone(),
+            column_positions: columns,
+            where_clause: copy.what.parsed_condition.clone(),
             rows,
             compiled_condition,
             accepted_rows: 0,
             excluded_rows: 0,
-            has_defaults: copy.layout.default.as_ref().map(|_| Vec::new()),
-            skipped_rows: copy.layout.tolerance.map(|_| 0),
+            has_default_by_column: copy.layout.default.as_ref().map(|_| Vec::new()),
+            skipped_row_count: copy.layout.tolerance.map(|_| 0),
         };
 
         let has_rows = false;
-        let (_, has_defaults) = insert.analyze(view, has_rows)?;
-        insert.has_defaults = insert.has_defaults.and(Some(has_defaults));
+        let (_, has_defaults) = insert.analyze_insert(view, has_rows)?;
+        insert.has_default_by_column = insert.has_default_by_column.and(Some(has_defaults));
         Ok(insert)
     }
 
     /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
     pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
         // Flags after the values mark the columns that take their default, which only the INSERT computes.
-        let has_marker = row[self.columns.len()..].iter().any(|flag| matches!(flag, Datum::Bool(true)));
+        let has_marker = row[self.column_positions.len()..].iter().any(|flag| matches!(flag, Datum::Bool(true)));
         let Some(condition) = self.compiled_condition.as_ref().filter(|_| !has_marker) else {
-            self.accepted_rows += u64::from(self.condition.is_none());
+            self.accepted_rows += u64::from(self.where_clause.is_none());
             return;
         };
 
         let mut table_row = vec![Datum::Null; self.table.columns.len()];
-        for (at, datum) in self.columns.iter().zip(row) {
+        for (at, datum) in self.column_positions.iter().zip(row) {
             table_row[*at] = datum.clone();
         }
         match condition.eval(&table_row, settings) {
@@ -97,13 +97,15 @@ impl CopyInsert {
     /// Buffers one input row for the INSERT. Fails with 22P04 if it asks for a default that its column lacks, and with
     /// 53100 if the buffer spills to a full disk.
     pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
-        let typed = row.iter().zip(&self.columns);
+        let typed = row.iter().zip(&self.column_positions);
         let typed = typed.map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
         let mut stored_row = typed.collect::<SqlResult<Vec<_>>>()?;
 
         // With the option DEFAULT, a flag for each column follows the values. With ON_ERROR, the skip flag comes last.
-        let flags = row[self.columns.len()..].iter().map(|flag| matches!(flag, Datum::Bool(true)));
-        for ((is_marked, has_default), at) in flags.zip(self.has_defaults.iter().flatten()).zip(&self.columns) {
+        let flags = row[self.column_positions.len()..].iter().map(|flag| matches!(flag, Datum::Bool(true)));
+        for ((is_marked, has_default), at) in
+            flags.zip(self.has_default_by_column.iter().flatten()).zip(&self.column_positions)
+        {
             if is_marked && !has_default {
                 return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "unexpected default marker in COPY data")
                     .with_detail(format!("Column \"{}\" has no default value.", self.table.columns[*at].name)));
@@ -111,14 +113,15 @@ impl CopyInsert {
             stored_row.push(Value::Bool(is_marked));
         }
 
-        stored_row.extend(self.skipped_rows.map(|_| Value::Bool(false)));
+        stored_row.extend(self.skipped_row_count.map(|_| Value::Bool(false)));
         self.rows.push(&stored_row)
     }
 
     /// Buffers a line that ON_ERROR skips.
     pub fn push_skipped(&mut self) -> SqlResult<()> {
-        self.skipped_rows = self.skipped_rows.map(|count| count + 1);
-        let mut stored_row = vec![Value::Null; self.columns.len() + self.has_defaults.as_ref().map_or(0, Vec::len)];
+        self.skipped_row_count = self.skipped_row_count.map(|count| count + 1);
+        let mut stored_row =
+            vec![Value::Null; self.column_positions.len() + self.has_default_by_column.as_ref().map_or(0, Vec::len)];
         stored_row.push(Value::Bool(true));
         self.rows.push(&stored_row)
     }
@@ -127,12 +130,12 @@ impl CopyInsert {
     pub fn run(self, session: &mut Session) -> SqlResult<u64> {
         // Analyse again if the catalog changes during the wait for the table locks.
         let has_rows = true;
-        let mut query = self.analyze(&session.view(), has_rows)?.0;
-        while !session.transaction().lock_query(&query)? {
-            query = self.analyze(&session.view(), has_rows)?.0;
+        let mut query = self.analyze_insert(&session.view(), has_rows)?.0;
+        while !session.transaction().lock_query_tables(&query)? {
+            query = self.analyze_insert(&session.view(), has_rows)?.0;
         }
 
-        let received_rows = self.rows.len() as u64 - self.skipped_rows.unwrap_or(0);
+        let received_rows = self.rows.len() as u64 - self.skipped_row_count.unwrap_or(0);
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
         let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
@@ -147,21 +150,21 @@ impl CopyInsert {
     }
 
     /// Returns the INSERT, and with the option DEFAULT whether each copied column has a default.
-    fn analyze(&self, view: &SessionView<'_>, has_rows: bool) -> SqlResult<(Arc<CachedQuery>, Vec<bool>)> {
+    fn analyze_insert(&self, view: &SessionView<'_>, has_rows: bool) -> SqlResult<(Arc<CachedQuery>, Vec<bool>)> {
         let table = &self.table;
         let catalog = view.snapshot();
         let session_snapshot = view.session_snapshot();
         let number = |column: &usize| table.visible().take_while(|(at, _)| at != column).count() as i16 + 1;
         let copy = CopyFrom {
             table: if catalog.by_id(table.id).is_some() { oids::of(table.id) } else { oids::view(table.id) },
-            columns: &Vec::from_iter(self.columns.iter().map(number)),
-            condition: self.condition.as_ref().map(|(condition, _)| condition),
-            has_default_flags: self.has_defaults.is_some(),
-            has_skip_flag: self.skipped_rows.is_some(),
+            columns: &Vec::from_iter(self.column_positions.iter().map(number)),
+            condition: self.where_clause.as_ref().map(|(condition, _)| condition),
+            has_default_flags: self.has_default_by_column.is_some(),
+            has_skip_flag: self.skipped_row_count.is_some(),
             has_rows,
         };
 
-        let text = self.condition.as_ref().map_or("COPY", |(_, text)| text);
+        let text = self.where_clause.as_ref().map_or("COPY", |(_, text)| text);
         let analyzed = Analyzer::new(&catalog.shared(), &session_snapshot).copy_from(&copy);
         let (analysis, has_defaults) = analyzed.map_err(|error| SqlError::located(error, text))?;
         let statement = analysis.into_single()?;

@@ -56,15 +56,15 @@ const BATCH_ROWS: usize = 1000;
 /// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
 const BATCH_BYTES: usize = 16 << 20;
 /// The statement's text for those who wait for the row locks of COPY FROM.
-const STATEMENT_TEXT: &str = "COPY FROM STDIN";
+const LOCK_HOLDER_STATEMENT_TEXT: &str = "COPY FROM STDIN";
 
 /// The state of a running COPY … TO STDOUT.
 pub struct CopyOut {
-    query: Portal,
+    query_portal: Portal,
     writer: CopyOutWriter,
     format: CopyFormat,
     stage: CopyOutStage,
-    count: u64,
+    row_count: u64,
 }
 
 enum CopyOutWriter {
@@ -89,20 +89,20 @@ pub(super) struct CopyIn {
     /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
     sequence_columns: Vec<(usize, Sequence, Scalar)>,
     /// The rows that have been parsed but not stored yet.
-    rows: Vec<Vec<Datum>>,
-    /// The input line of each of `rows`.
+    unstored_rows: Vec<Vec<Datum>>,
+    /// The input line of each of `unstored_rows`.
     line_numbers: Vec<u64>,
-    skipped: SkippedRows,
+    skipped_rows: SkippedRows,
     /// The number of input bytes received since rows were last stored.
     unstored_bytes: usize,
     has_sent_copy_response: bool,
-    count: u64,
+    row_count: u64,
     is_autocommit: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
-    checks: EventQueue,
+    pending_constraint_checks: EventQueue,
     /// The session's format settings, with the transaction's start time.
     settings: FormatSettings,
-    parquet: Option<ParquetInput>,
+    parquet_input: Option<ParquetInput>,
 }
 
 enum CopyInSink {
@@ -119,13 +119,13 @@ enum CopyInSink {
 }
 
 impl CopyOut {
-    pub(super) fn count(&self) -> u64 {
-        self.count
+    pub(super) fn row_count(&self) -> u64 {
+        self.row_count
     }
 
     /// Writes a batch, or for `None` the end of the data. Returns the messages that are complete.
-    fn write(&mut self, batch: Option<&RowBatch>) -> SqlResult<Option<CopyMessages>> {
-        self.count += batch.map_or(0, |batch| batch.len() as u64);
+    fn encode_batch(&mut self, batch: Option<&RowBatch>) -> SqlResult<Option<CopyMessages>> {
+        self.row_count += batch.map_or(0, |batch| batch.len() as u64);
         let bytes = match (&mut self.writer, batch) {
             (CopyOutWriter::Rows(writer), Some(batch)) => {
                 for row in 0..batch.len() {
@@ -154,14 +154,14 @@ impl CopyOut {
                     }
                     CopyOutStage::Rows => {
                         let mut row_limit = matches!(self.writer, CopyOutWriter::Rows(_)).then_some(BATCH_ROWS as u64);
-                        let data = match session.advance_portal(&mut self.query, &mut row_limit).await? {
+                        let data = match session.advance_portal(&mut self.query_portal, &mut row_limit).await? {
                             Some(Step::Rows(batch)) => {
                                 session.backend.progresses(batch.len(), 0);
-                                self.write(Some(&batch))?
+                                self.encode_batch(Some(&batch))?
                             }
                             _ => {
                                 self.stage = CopyOutStage::End;
-                                self.write(None)?
+                                self.encode_batch(None)?
                             }
                         };
 
@@ -202,7 +202,7 @@ impl CopyIn {
     }
 
     /// Parses and stores a chunk in the text, CSV or binary format.
-    async fn feed(&mut self, data: Bytes, session: &mut Session) -> SqlResult<()> {
+    async fn process_chunk(&mut self, data: Bytes, session: &mut Session) -> SqlResult<()> {
         self.unstored_bytes += data.len();
         self.input.feed(data);
         self.parse_rows(&mut session.transaction()).await
@@ -224,21 +224,21 @@ impl CopyIn {
                 }
                 (InputLine::Row(row), _) => {
                     row_count += 1;
-                    self.rows.push(row);
+                    self.unstored_rows.push(row);
                     self.line_numbers.push(self.input.line_number());
                 }
                 (InputLine::Rejected { error, notice }, sink) => {
-                    access.outbox.add_notices(self.skipped.add(&error, notice)?);
+                    access.outbox.add_notices(self.skipped_rows.add(&error, notice)?);
                     // A skipped line still uses up sequence values, as in PostgreSQL, so note where it was.
                     match sink {
                         CopyInSink::Insert(insert) => insert.push_skipped()?,
                         _ if self.sequence_columns.is_empty() => {}
-                        _ => self.skipped.positions.push(self.rows.len()),
+                        _ => self.skipped_rows.positions.push(self.unstored_rows.len()),
                     }
                 }
             }
 
-            if self.rows.len() + self.skipped.positions.len() >= self.batch_size() {
+            if self.unstored_rows.len() + self.skipped_rows.positions.len() >= self.batch_size() {
                 self.store_rows(access).await?;
             }
         }
@@ -257,17 +257,17 @@ impl CopyIn {
 
     /// Decides whether COPY FROM writes files, runs or the write buffer. Called before any row is stored.
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
-        debug_assert_eq!(self.count, 0, "the sink is chosen before any row is stored");
+        debug_assert_eq!(self.row_count, 0, "the sink is chosen before any row is stored");
 
-        let has_many = self.rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.unstored_bytes > BATCH_BYTES;
+        let has_many = self.unstored_rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.unstored_bytes > BATCH_BYTES;
         let mut writer = None;
-        if has_many || self.rows.len() >= MIN_LOAD_ROWS {
+        if has_many || self.unstored_rows.len() >= MIN_LOAD_ROWS {
             let table = &self.target.table;
             let txn = access.txn().await?;
-            let state = access.constraint_state(STATEMENT_TEXT)?;
+            let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
             // With many rows, check their foreign keys as one join instead of row by row.
-            self.checks.join_parents(&state.spill, self.is_autocommit);
-            let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
+            self.pending_constraint_checks.join_parents(&state.spill, self.is_autocommit);
+            let files = staging::try_begin_bulk_load(access, table, has_many && self.is_autocommit).await?;
             writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
         }
 
@@ -285,23 +285,23 @@ impl CopyIn {
             self.choose_sink(access).await?;
         }
 
-        let outcome = self.write_rows(access).await;
-        self.rows.clear();
+        let outcome = self.write_rows_to_sink(access).await;
+        self.unstored_rows.clear();
         self.line_numbers.clear();
-        self.skipped.positions.clear();
+        self.skipped_rows.positions.clear();
         self.unstored_bytes = 0;
         outcome
     }
 
     /// Fills in row ids and sequence values, writes the parsed rows to the sink, and queues their constraint checks.
-    async fn write_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
-        let is_line_by_line = self.batch_size() == 1 && self.rows.len() == 1;
-        let rows = &mut self.rows;
-        if rows.is_empty() && self.skipped.positions.is_empty() {
+    async fn write_rows_to_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+        let is_line_by_line = self.batch_size() == 1 && self.unstored_rows.len() == 1;
+        let rows = &mut self.unstored_rows;
+        if rows.is_empty() && self.skipped_rows.positions.is_empty() {
             return Ok(());
         }
 
-        self.count += rows.len() as u64;
+        self.row_count += rows.len() as u64;
         // A table without a primary key is keyed by a hidden row id.
         if let Some(at) = self.target.table.row_id() {
             for row in rows.iter_mut() {
@@ -310,8 +310,9 @@ impl CopyIn {
         }
         // Skipped lines use up sequence values too.
         for (at, sequence, cast) in &self.sequence_columns {
-            let values = access.backend.sequences.next(sequence, rows.len() + self.skipped.positions.len()).await?;
-            for (row, value) in rows.iter_mut().zip(self.skipped.without_skipped(values)) {
+            let values =
+                access.backend.sequences.next(sequence, rows.len() + self.skipped_rows.positions.len()).await?;
+            for (row, value) in rows.iter_mut().zip(self.skipped_rows.without_skipped(values)) {
                 row[*at] = cast.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
@@ -337,16 +338,16 @@ impl CopyIn {
                 };
                 access.guard().run(Box::pin(insert)).await?;
             }
-            _ => write_to_buffer(access, &self.target, rows).await?,
+            _ => insert_via_write_buffer(access, &self.target, rows).await?,
         }
 
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let state = access.constraint_state(STATEMENT_TEXT)?;
+            let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
             let (reader, _) = access.reader().await?;
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
             for row in rows.iter() {
-                enforcer.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))?;
+                enforcer.queue_row(&mut self.pending_constraint_checks, &self.target.table, RowChange::Insert(row))?;
             }
         }
         Ok(())
@@ -354,8 +355,8 @@ impl CopyIn {
 
     /// Stores the remaining rows after the end of the input, and runs the constraint checks.
     async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
-        if let Some(file) = self.parquet.as_mut().and_then(|parquet| parquet.received.take()) {
-            self.read_parquet(file, session).await?;
+        if let Some(file) = self.parquet_input.as_mut().and_then(|parquet| parquet.received.take()) {
+            self.load_parquet_file(file, session).await?;
         }
 
         self.input.finish();
@@ -369,13 +370,18 @@ impl CopyIn {
             }
             CopyInSink::Insert(insert) => {
                 gateway::thread::enter().await?;
-                self.count = insert.run(session)?;
+                self.row_count = insert.run(session)?;
             }
             CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
 
-        session.outbox.add_notices(self.skipped.summary());
-        staging::end_load(&mut session.transaction(), &mut self.checks, STATEMENT_TEXT).await
+        session.outbox.add_notices(self.skipped_rows.summary());
+        staging::finish_bulk_load(
+            &mut session.transaction(),
+            &mut self.pending_constraint_checks,
+            LOCK_HOLDER_STATEMENT_TEXT,
+        )
+        .await
     }
 }
 
@@ -396,7 +402,11 @@ impl Session {
                     // Privileges are checked in the cached catalog, so wait until its lease is valid.
                     self.catalog.held().await?;
                     parquet::check_url_privilege(&self.snapshot(), from)?;
-                    let count = if from { self.import(copy, url, single).await } else { self.export(copy, url).await };
+                    let count = if from {
+                        self.copy_from_url(copy, url, single).await
+                    } else {
+                        self.copy_to_url(copy, url).await
+                    };
                     running.tag = CommandTag::Fixed(format!("COPY {}", count?));
                 }
             }
@@ -414,10 +424,10 @@ impl Session {
 
         let (text, table) = match &copy.what.table {
             None => (copy.what.query.clone(), None),
-            Some(table) => copy_to_query_of_table(&self.snapshot(), table, &copy.what.columns)?,
+            Some(table) => select_for_copy_to(&self.snapshot(), table, &copy.what.columns)?,
         };
 
-        let locate = |error| in_query(copy, error);
+        let locate = |error| offset_error_position(copy, error);
         check_no_parameters(&text).map_err(locate)?;
         let command = parse_one(&text).map_err(locate)?;
         if matches!(command, Command::Utility(_)) {
@@ -439,7 +449,7 @@ impl Session {
 
         match copy.layout.kind {
             Kind::Binary => query.formats = vec![Format::Binary],
-            Kind::Parquet => query.request_batches(),
+            Kind::Parquet => query.request_columnar_batches(),
             Kind::Text | Kind::Csv => {}
         }
         Ok((query, table))
@@ -448,7 +458,7 @@ impl Session {
     /// Starts the query of a COPY TO STDOUT, and creates the writer for its format.
     async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
         let (mut query, table) = self.prepare_copy_query(copy).await?;
-        let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+        let running = self.start_portal(&mut query, false).await.map_err(|error| offset_error_position(copy, error))?;
         query.progress = PortalState::Running(Box::new(running));
 
         let fields = query.plan.fields.as_deref().unwrap_or_default();
@@ -465,7 +475,7 @@ impl Session {
         let binary = matches!(copy.layout.kind, Kind::Binary | Kind::Parquet);
         let format = CopyFormat { columns: fields.len() as i16, binary };
         self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
-        Ok(CopyOut { query, writer, format, stage: CopyOutStage::Response, count: 0 })
+        Ok(CopyOut { query_portal: query, writer, format, stage: CopyOutStage::Response, row_count: 0 })
     }
 
     /// Locks the table of a COPY FROM, chooses how to store its rows, and makes the session wait for the input.
@@ -497,7 +507,7 @@ impl Session {
         } else {
             // Whether there are enough rows for a bulk load into an existing table is not known yet.
             let may_stage = false;
-            let writer = staging::begin_load(&mut self.transaction(), &table, may_stage).await?;
+            let writer = staging::try_begin_bulk_load(&mut self.transaction(), &table, may_stage).await?;
             writer.map_or(CopyInSink::Undecided, CopyInSink::Bulk)
         };
 
@@ -526,16 +536,16 @@ impl Session {
             input,
             sink,
             sequence_columns,
-            rows: Vec::new(),
+            unstored_rows: Vec::new(),
             line_numbers: Vec::new(),
-            skipped: SkippedRows::new(copy.layout.tolerance),
+            skipped_rows: SkippedRows::new(copy.layout.tolerance),
             unstored_bytes: 0,
             has_sent_copy_response: false,
-            count: 0,
+            row_count: 0,
             is_autocommit: single,
-            checks,
+            pending_constraint_checks: checks,
             settings,
-            parquet,
+            parquet_input: parquet,
         }));
         self.backend.begins_progress("COPY FROM", table.id, 0);
         Ok(RowSource::CopyIn)
@@ -545,11 +555,11 @@ impl Session {
     /// data.
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_in_progress_error()) };
             self.backend.progresses(0, data.len());
-            let outcome = match copy.parquet.as_mut().and_then(|parquet| parquet.received.as_mut()) {
+            let outcome = match copy.parquet_input.as_mut().and_then(|parquet| parquet.received.as_mut()) {
                 Some(file) => self.backend.cancel.check().and_then(|()| file.append(&data)),
-                None => copy.feed(data, self).await,
+                None => copy.process_chunk(data, self).await,
             };
             self.end_copy_step(copy, outcome)
         })
@@ -564,7 +574,7 @@ impl Session {
         let error = self.snapshot().redacted(error);
 
         // Discard the remaining statements of a Query message, and end its implicit transaction.
-        let is_simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
+        let is_simple = matches!(std::mem::replace(&mut self.active_work, ActiveWork::Nothing), ActiveWork::Simple(_));
         self.abort_after_error(copy.is_autocommit);
         if is_simple {
             self.abort_implicit_transaction();
@@ -581,9 +591,9 @@ impl Session {
     /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_in_progress_error()) };
             let outcome = copy.finish(self).await;
-            let count = copy.count;
+            let count = copy.row_count;
             let single = copy.is_autocommit;
             self.end_copy_step(copy, outcome)?;
             self.copy_in = None;
@@ -592,14 +602,14 @@ impl Session {
                 self.transaction.check_schema_current(&self.catalog)?;
                 self.commit().await?;
             }
-            self.end_copy(format!("COPY {count}"));
+            self.complete_copy_in(format!("COPY {count}"));
             Ok(())
         })
     }
 
     /// Handles CopyFail from the client: ends the COPY with 57014.
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
-        let Some(copy) = self.copy_in.take() else { return Err(no_copy_error()) };
+        let Some(copy) = self.copy_in.take() else { return Err(no_copy_in_progress_error()) };
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
         self.end_copy_step(copy, Err(error))
     }
@@ -612,12 +622,12 @@ async fn try_lock_copy_tables(access: &mut TransactionAccess<'_>, tables: &[(u32
     match access.transaction.try_fast_path_lock(tables, &snapshot, access.transaction.is_as_of(), access.catalog)? {
         FenceOutcome::Yes => Ok(true),
         FenceOutcome::Blocked(table, mode) => {
-            access.snapshot_before_wait().await?;
-            let lock_request = access.settings.lock_request("COPY");
-            access.wait_for_table(table, mode, &lock_request).await.map(|_| false)
+            access.take_snapshot_before_lock_wait().await?;
+            let lock_request = access.settings.table_lock_request("COPY");
+            access.wait_for_table_lock(table, mode, &lock_request).await.map(|_| false)
         }
         FenceOutcome::Stale => {
-            access.rebase();
+            access.rebase_schema_changes();
             Ok(false)
         }
     }
@@ -632,11 +642,12 @@ async fn resolve_and_lock_target(
     loop {
         let snapshot = access.snapshot();
         let is_copy_from = true;
-        let table = match (copied_table(&snapshot, named, is_copy_from), snapshot.view(named.0.as_deref(), &named.1)) {
-            // The INSERT that stores the rows checks the privileges on a view, and locks it.
-            (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
-            (table, _) => table?.clone(),
-        };
+        let table =
+            match (resolve_copy_table(&snapshot, named, is_copy_from), snapshot.view(named.0.as_deref(), &named.1)) {
+                // The INSERT that stores the rows checks the privileges on a view, and locks it.
+                (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
+                (table, _) => table?.clone(),
+            };
 
         snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
         table.check_collator_versions()?;
@@ -655,7 +666,7 @@ async fn resolve_and_lock_target(
 }
 
 /// Moves the position of an error in the query of a COPY TO to its place in the whole statement.
-fn in_query(copy: &CopyStatement, error: SqlError) -> SqlError {
+fn offset_error_position(copy: &CopyStatement, error: SqlError) -> SqlError {
     match &copy.what.table {
         None => error.shifted(copy.what.query_at as u32),
         // The query was generated, so a position in it would mean nothing to the client.
@@ -670,22 +681,26 @@ fn with_line_context(error: SqlError, table: &Table, line: Option<u64>) -> SqlEr
 }
 
 /// Inserts `rows` through the transaction's write buffer, and locks their keys to detect duplicates.
-async fn write_to_buffer(access: &mut TransactionAccess<'_>, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
+async fn insert_via_write_buffer(
+    access: &mut TransactionAccess<'_>,
+    target: &Target,
+    rows: &[Vec<Datum>],
+) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
     let txn = access.txn().await?;
-    let locking = access.row_locking(STATEMENT_TEXT)?;
+    let locking = access.row_lock_options(LOCK_HOLDER_STATEMENT_TEXT)?;
     let conflict_check = ConflictCheck::Locked(&locking);
     let options =
         WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };
     access.guard().run(target.insert(&txn, rows, &Default::default(), options)).await
 }
 
-fn no_copy_error() -> SqlError {
+fn no_copy_in_progress_error() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
 }
 
 /// Returns the table that COPY names. Fails with 42P01 if it is unknown, and 42809 for an unsuitable kind of relation.
-fn copied_table<'a>(
+fn resolve_copy_table<'a>(
     snapshot: &'a CatalogSnapshot,
     (schema, name): &(Option<String>, String),
     from: bool,
@@ -719,14 +734,14 @@ fn copied_table<'a>(
 }
 
 /// Builds the SELECT that implements `COPY table TO`. Also returns the table's descriptor; `None` for a system table.
-fn copy_to_query_of_table(
+fn select_for_copy_to(
     snapshot: &Arc<CatalogSnapshot>,
     named: &(Option<String>, String),
     columns: &[String],
 ) -> SqlResult<(String, Option<Table>)> {
     let list = |names: Vec<&String>| names.into_iter().map(|name| quoted(name)).collect::<Vec<_>>().join(", ");
     let is_copy_from = false;
-    match copied_table(snapshot, named, is_copy_from) {
+    match resolve_copy_table(snapshot, named, is_copy_from) {
         Ok(table) => {
             let names = columns_of(table, columns)?.into_iter().map(|at| &table.columns[at].name).collect();
             let schema = quoted(&table.schema);
@@ -741,7 +756,7 @@ fn copy_to_query_of_table(
             Ok((format!("SELECT {names} FROM {}.{}", quoted(schema), quoted(&named.1)), None))
         }
         Err(error) if [SqlState::WRONG_OBJECT_TYPE, SqlState::FEATURE_NOT_SUPPORTED].contains(&error.sqlstate) => {
-            check_readable(snapshot, named, columns).and(Err(error))
+            check_columns_readable(snapshot, named, columns).and(Err(error))
         }
         Err(error) => Err(error),
     }
@@ -749,7 +764,11 @@ fn copy_to_query_of_table(
 
 /// Checks that a relation has the columns `names`, and that the user may read them, or all if there are no names. These
 /// errors, 42703 and 42501, come before those about the kind of the relation.
-fn check_readable(snapshot: &CatalogSnapshot, named: &(Option<String>, String), names: &[String]) -> SqlResult<()> {
+fn check_columns_readable(
+    snapshot: &CatalogSnapshot,
+    named: &(Option<String>, String),
+    names: &[String],
+) -> SqlResult<()> {
     let relation = snapshot.securable_relation(named)?;
     let mut columns = snapshot.columns_of(&relation);
     if let Some(unknown) = names.iter().find(|name| columns.iter().all(|(_, column)| column != *name)) {

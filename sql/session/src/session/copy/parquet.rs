@@ -15,7 +15,7 @@ use interchange::{
     decode::{Target, copy_lines},
 };
 
-use super::{CopyIn, in_query, no_copy_error};
+use super::{CopyIn, no_copy_in_progress_error, offset_error_position};
 use crate::{
     field::Field,
     session::{
@@ -25,12 +25,12 @@ use crate::{
 };
 
 /// How long a failed export tries to delete its files.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+const EXPORT_CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a COPY FROM that reads Parquet.
 pub(super) struct ParquetInput {
     /// The positions of the copied columns in the table.
-    columns: Vec<usize>,
+    column_positions: Vec<usize>,
     /// Whether COPY has a list of columns. The file may then have others too.
     has_column_list: bool,
     /// What the client has sent so far; `None` for a URL.
@@ -41,7 +41,7 @@ impl ParquetInput {
     pub fn new(copy: &CopyStatement, table: &catalog::Table, space: &table::spill::SpillSpace) -> SqlResult<Self> {
         let received = copy.url.is_none().then(|| ReceivedFile::new(space)).transpose()?;
         let columns = columns_of(table, &copy.what.columns)?;
-        Ok(ParquetInput { columns, has_column_list: !copy.what.columns.is_empty(), received })
+        Ok(ParquetInput { column_positions: columns, has_column_list: !copy.what.columns.is_empty(), received })
     }
 }
 
@@ -58,12 +58,12 @@ pub(super) fn check_url_privilege(catalog: &CatalogSnapshot, from: bool) -> SqlR
 
 impl CopyIn {
     /// Parses and stores the rows of one file.
-    pub(super) async fn read_parquet(&mut self, file: ReceivedFile, session: &mut Session) -> SqlResult<()> {
+    pub(super) async fn load_parquet_file(&mut self, file: ReceivedFile, session: &mut Session) -> SqlResult<()> {
         gateway::thread::enter().await?;
-        let input = self.parquet.as_ref().ok_or_else(no_copy_error)?;
+        let input = self.parquet_input.as_ref().ok_or_else(no_copy_in_progress_error)?;
         let table = &self.target.table;
-        let names = Vec::from_iter(input.columns.iter().map(|at| table.columns[*at].name.as_str()));
-        let targets = input.columns.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
+        let names = Vec::from_iter(input.column_positions.iter().map(|at| table.columns[*at].name.as_str()));
+        let targets = input.column_positions.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
         let targets = Vec::from_iter(targets);
 
         // Convert each batch to lines of COPY's text format. Between chunks, notice a cancel request or a timeout.
@@ -71,19 +71,19 @@ impl CopyIn {
         for batch in batches {
             for lines in copy_lines(&batch?, &targets) {
                 session.guard().check(0)?;
-                self.feed(lines?, session).await?;
+                self.process_chunk(lines?, session).await?;
             }
         }
         Ok(())
     }
 
     /// Downloads and stores each Parquet file that `url` names, and then completes the COPY.
-    async fn read_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
+    async fn load_files_from_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
         let mut import = session.guard().run(Import::open(url)).await?;
         let space = session.spill_space();
         while let Some((path, file)) = session.guard().run(import.next_file(&space)).await? {
             let place = format!("COPY {}, file \"{path}\"", self.target.table.name);
-            self.read_parquet(file, session).await.map_err(|error| error.with_place(place))?;
+            self.load_parquet_file(file, session).await.map_err(|error| error.with_place(place))?;
         }
         self.finish(session).await
     }
@@ -91,23 +91,23 @@ impl CopyIn {
 
 impl Session {
     /// Runs a COPY FROM a URL, and returns the number of rows.
-    pub(super) async fn import(&mut self, copy: &CopyStatement, url: &str, single: bool) -> SqlResult<u64> {
+    pub(super) async fn copy_from_url(&mut self, copy: &CopyStatement, url: &str, single: bool) -> SqlResult<u64> {
         self.begin_copy_from(copy, single).await?;
-        let mut copy_in = self.copy_in.take().ok_or_else(no_copy_error)?;
-        let outcome = copy_in.read_url(url, self).await;
+        let mut copy_in = self.copy_in.take().ok_or_else(no_copy_in_progress_error)?;
+        let outcome = copy_in.load_files_from_url(url, self).await;
         outcome.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
 
         if single {
             self.transaction.check_schema_current(&self.catalog)?;
         }
-        Ok(copy_in.count)
+        Ok(copy_in.row_count)
     }
 
     /// Runs a COPY TO a URL, and returns the number of rows.
-    pub(super) async fn export(&mut self, copy: &CopyStatement, url: &str) -> SqlResult<u64> {
+    pub(super) async fn copy_to_url(&mut self, copy: &CopyStatement, url: &str) -> SqlResult<u64> {
         let (mut query, table) = self.prepare_copy_query(copy).await?;
         // Locking may plan the query again, and so change its columns.
-        self.lock_and_plan(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+        self.lock_tables_and_plan(&mut query, false).await.map_err(|error| offset_error_position(copy, error))?;
 
         let fields = query.plan.fields.clone().unwrap_or_default();
         let encoder = Field::encoder(&fields);
@@ -118,11 +118,12 @@ impl Session {
         let outcome = async {
             self.guard().run(export.begin()).await?;
             self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
-            let running = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+            let running =
+                self.start_portal(&mut query, false).await.map_err(|error| offset_error_position(copy, error))?;
             query.progress = PortalState::Running(Box::new(running));
             while let Some(Step::Rows(batch)) = self.advance_portal(&mut query, &mut None).await? {
                 // If the columnar engine has written the files itself, its batches only list them.
-                match batch.columns().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
+                match batch.as_record_batch().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
                     Some(files) => export.adopt(files)?,
                     None => {
                         self.guard().run(export.write(&batch.to_arrow(&encoder)?)).await?;
@@ -137,7 +138,7 @@ impl Session {
         // End the query before the files of a failed export are deleted.
         drop(query);
         if outcome.is_err() {
-            select(pin!(export.abort()), self.gateway.config().clock.sleep(CLEANUP_TIMEOUT)).await;
+            select(pin!(export.abort()), self.gateway.config().clock.sleep(EXPORT_CLEANUP_TIMEOUT)).await;
         }
         outcome
     }

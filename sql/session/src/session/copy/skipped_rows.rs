@@ -5,7 +5,7 @@ use copy_format::options::{Tolerance, Verbosity};
 
 /// The skipped lines of one COPY.
 pub(super) struct SkippedRows {
-    tolerance: Option<Tolerance>,
+    error_tolerance: Option<Tolerance>,
     count: u64,
     /// For each skipped line that has yet to use up its sequence values, the number of unstored rows before it.
     pub positions: Vec<usize>,
@@ -13,18 +13,20 @@ pub(super) struct SkippedRows {
 
 impl SkippedRows {
     pub fn new(tolerance: Option<Tolerance>) -> Self {
-        SkippedRows { tolerance, count: 0, positions: Vec::new() }
+        SkippedRows { error_tolerance: tolerance, count: 0, positions: Vec::new() }
     }
 
     fn verbosity(&self) -> Verbosity {
-        self.tolerance.map_or(Verbosity::Silent, |tolerance| tolerance.verbosity)
+        self.error_tolerance.map_or(Verbosity::Silent, |tolerance| tolerance.verbosity)
     }
 
     /// Counts a line that `error` has refused, and returns `notice` if each line is to be reported. Fails with 22P02
     /// beyond REJECT_LIMIT.
     pub fn add(&mut self, error: &SqlError, notice: String) -> SqlResult<Option<SqlError>> {
         self.count += 1;
-        if let Some(limit) = self.tolerance.and_then(|tolerance| tolerance.limit).filter(|limit| self.count > *limit) {
+        if let Some(limit) =
+            self.error_tolerance.and_then(|tolerance| tolerance.limit).filter(|limit| self.count > *limit)
+        {
             let message = format!("skipped more than REJECT_LIMIT ({limit}) rows due to data type incompatibility");
             return Err(SqlError::new(SqlState("22P02"), message).with_place(error.place.clone().unwrap_or_default()));
         }

@@ -38,14 +38,14 @@ pub(crate) const MIN_BULK_LOAD_ROWS: usize = 10_000;
 /// Dropping this value deletes them, unless the transaction has switched the table to that copy.
 pub struct StagedTable {
     gateway: Arc<Gateway>,
-    table: Table,
+    target_table: Table,
     staging_copy: Table,
-    is_adopted: bool,
+    is_owned_by_transaction: bool,
 }
 
 impl Drop for StagedTable {
     fn drop(&mut self) {
-        if !self.is_adopted {
+        if !self.is_owned_by_transaction {
             self.gateway.collect(vec![self.staging_copy.storage_id]);
         }
     }
@@ -55,7 +55,7 @@ impl Drop for StagedTable {
 ///
 /// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
 /// `may_stage`, which callers set for an autocommit statement with many rows.
-pub(crate) async fn begin_load(
+pub(crate) async fn try_begin_bulk_load(
     access: &mut TransactionAccess<'_>,
     table: &Table,
     may_stage: bool,
@@ -84,12 +84,16 @@ pub(crate) async fn begin_load(
     if !may_stage || !can_replace_storage(gateway.client(), table).await? {
         return Ok(None);
     }
-    let staged = allocate_staging(&gateway, table).await?;
+    let staged = allocate_staged_table(&gateway, table).await?;
     Ok(Some(writer(&access.ensure_open()?.staged.insert(staged).staging_copy)))
 }
 
 /// Makes the rows that the statement `sql` has loaded part of the open transaction, and runs their `checks`.
-pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut EventQueue, sql: &str) -> SqlResult<()> {
+pub(crate) async fn finish_bulk_load(
+    access: &mut TransactionAccess<'_>,
+    checks: &mut EventQueue,
+    sql: &str,
+) -> SqlResult<()> {
     if let Some(staged) = access.ensure_open()?.staged.take() {
         adopt_staged_table(access, staged, sql).await?;
     }
@@ -106,7 +110,7 @@ pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut Ev
 /// Makes the bulk-loaded rows part of the open transaction.
 async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable, sql: &str) -> SqlResult<()> {
     let gateway = Arc::clone(access.gateway);
-    let table = Arc::clone(&staged.table);
+    let table = Arc::clone(&staged.target_table);
 
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
     if can_replace_storage(gateway.client(), &table).await? && try_lock_exclusive(access, &table).await? {
@@ -118,7 +122,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
             pending.fill(staged.staging_copy.storage_id);
 
-            let txn = access.locking_txn().await?;
+            let txn = access.kv_txn_for_locks().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
                 // The noted rows have the copy's storage id, which a decoder ignores until it knows the table.
                 let tables = vec![Arc::clone(&staged.staging_copy)];
@@ -127,7 +131,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
 
             access.ensure_open()?.pending = Some(Arc::new(pending));
             access.name_resolution.schema_changes += 1;
-            staged.is_adopted = true;
+            staged.is_owned_by_transaction = true;
             return Ok(());
         }
     }
@@ -141,7 +145,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
 
 /// Takes ACCESS EXCLUSIVE on `table` if that needs no wait. Returns whether it has the lock.
 async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
-    let lock_request = TableLockRequest { wait: false, ..access.settings.lock_request("the end of a bulk load") };
+    let lock_request = TableLockRequest { wait: false, ..access.settings.table_lock_request("the end of a bulk load") };
     match access.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
         Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
         outcome => outcome.map(|()| true),
@@ -149,7 +153,7 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
 }
 
 /// Allocates a new key prefix for a bulk load into `table`.
-async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
+async fn allocate_staged_table(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
     // The copy is the next version of the table's descriptor, with a storage id of its own.
     let mut staging_copy = foreign_key::next(table);
     staging_copy.reset_storage(gateway.new_ids(1).await?);
@@ -159,8 +163,8 @@ async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<St
     table::statistics::column::copy(gateway.client(), &[(table.storage_id, staging_copy.storage_id)]).await?;
     Ok(StagedTable {
         gateway: Arc::clone(gateway),
-        table: Arc::clone(table),
+        target_table: Arc::clone(table),
         staging_copy: Arc::new(staging_copy),
-        is_adopted: false,
+        is_owned_by_transaction: false,
     })
 }

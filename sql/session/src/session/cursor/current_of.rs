@@ -22,14 +22,14 @@ use table::{
     write::locking::{RowLocking, concurrent_change, moved_away},
 };
 
-use crate::session::{host::SessionHost, protocol::portal::HoldState, query::query_portal::ExecutorRowSource};
+use crate::session::{host::SessionHost, protocol::portal::CursorHoldState, query::query_portal::ExecutorRowSource};
 
 fn invalid_cursor_state_error(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState("24000"), format!("cursor \"{cursor}\" {problem}"))
 }
 
 /// Returns the error 24000 for a cursor that does not read `table` in a way that identifies its rows.
-fn not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError {
+fn table_not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError {
     let name = &table.name;
     if query.query().row_marks.is_empty() {
         invalid_cursor_state_error(cursor, format!("is not a simply updatable scan of table \"{name}\""))
@@ -40,7 +40,12 @@ fn not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError
 
 /// Returns the position among the cursor's tables of the one whose scan includes `target`. Fails with 24000 unless
 /// there is exactly one.
-fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &CatalogSnapshot) -> SqlResult<usize> {
+fn target_scan_position(
+    target: &Table,
+    cursor: &str,
+    query: &Statement,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<usize> {
     let includes = |scanned: &CursorTable| match id_of(scanned.oid) {
         Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
         id => id == Some(target.id),
@@ -54,7 +59,7 @@ fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &
         [] if query.has_cursor_subquery() => {
             Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
         }
-        [] => Err(not_scanned_error(target, cursor, query)),
+        [] => Err(table_not_scanned_error(target, cursor, query)),
         _ => Err(invalid_cursor_state_error(
             cursor,
             format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""),
@@ -83,7 +88,7 @@ fn check_cursor_is_updatable(members: &[&Table], cursor: &str, query: &Statement
 
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
         if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
-            return Err(not_scanned_error(member, cursor, query));
+            return Err(table_not_scanned_error(member, cursor, query));
         }
     }
     Ok(())
@@ -96,13 +101,13 @@ fn storage_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
     Ok(TableCodec::new(table).key_of(&datums)?.to_vec())
 }
 
-fn table_of(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
+fn table_by_oid(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
     id_of(oid).and_then(|id| catalog.by_id(id)).ok_or_else(|| SqlError::undefined_table(&oid.to_string()))
 }
 
 /// Returns the table and the storage key that a cursor's current row had at the cursor's snapshot. `place` is the
 /// position of the scanned table among those of the cursor.
-fn row_address<'c>(
+fn cursor_row_table_and_key<'c>(
     cursor: &str,
     source: &ExecutorRowSource,
     place: usize,
@@ -113,8 +118,8 @@ fn row_address<'c>(
     // The address is either the primary key of the cursor's only table, or a pair of table oid and storage key for each
     // table.
     let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
-        (Some(table), _) => (table_of(oid_of(table.id), catalog)?, storage_key(table, address)?),
-        (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_of(*member, catalog)?, key.clone()),
+        (Some(table), _) => (table_by_oid(oid_of(table.id), catalog)?, storage_key(table, address)?),
+        (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_by_oid(*member, catalog)?, key.clone()),
         _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
     };
     // The cursor's snapshot still sees this row, but it has been deleted since.
@@ -150,7 +155,7 @@ impl SessionHost<'_> {
     /// Returns the storage key of a cursor's current row, or an empty one if the row is gone. `arguments` are the
     /// cursor's name, the oid of the table that the statement changes, and whether it has ONLY. Fails with 34000 for an
     /// unknown cursor, and with 24000 if it is on no row of that table.
-    pub(crate) fn current_of(&self, arguments: &[Value]) -> SqlResult<Value> {
+    pub(crate) fn eval_current_of(&self, arguments: &[Value]) -> SqlResult<Value> {
         let [Value::Text(name), Value::Oid(target), Value::Bool(only)] = arguments else {
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null"));
         };
@@ -158,26 +163,26 @@ impl SessionHost<'_> {
         let catalog = self.function_catalog();
 
         let mut session = self.session.borrow_mut();
-        let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
+        let locking = session.transaction().row_lock_options(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
-        if portal.hold == HoldState::Held {
+        if portal.hold == CursorHoldState::Held {
             return Err(invalid_cursor_state_error(name, "is held from a previous transaction"));
         }
 
         let is_cursor = portal.cursor.is_some();
-        let source = portal.query_rows().filter(|_| is_cursor);
+        let source = portal.executor_row_source().filter(|_| is_cursor);
         let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
         let (plan, reader) = scan.ok_or_else(|| invalid_cursor_state_error(name, "is not a SELECT query"))?;
 
-        let target = table_of(*target, &catalog)?;
+        let target = table_by_oid(*target, &catalog)?;
         let statement = source.query.statement();
-        let place = target_scan_index(target, name, statement, &catalog)?;
+        let place = target_scan_position(target, name, statement, &catalog)?;
         let members = if *only { vec![target] } else { catalog.visible_descendants(target.id) };
         check_cursor_is_updatable(&members, name, statement, plan)?;
 
         // An earlier WHERE CURRENT OF on this row may have found its newer key already.
-        let (member, key) = row_address(name, &*source, place, &catalog)?;
+        let (member, key) = cursor_row_table_and_key(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);
         let Some(txn) = self.scope.reader.map(|statement_reader| statement_reader.txn(member.storage_id)) else {
             return Ok(Value::Bytea(key));
@@ -202,8 +207,13 @@ impl SessionHost<'_> {
             || reader.is_unpublished(member.storage_id);
         if let Some(since) = cursor_txn.read_ts_taken().filter(|_| has_key && !is_protected) {
             let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
-            key =
-                self.guard.block_on(Box::pin(lock_latest_version(txn, Bytes::from(key), since, &locking, mode)))??;
+            key = self.statement_guard.block_on(Box::pin(lock_latest_version(
+                txn,
+                Bytes::from(key),
+                since,
+                &locking,
+                mode,
+            )))??;
             source.rows.current_key = Some(key.clone());
         }
 

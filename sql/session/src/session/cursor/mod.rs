@@ -24,14 +24,15 @@ use super::{
     protocol::{
         output::RowBuffer,
         portal::{
-            CommandTag, CursorOptions, HoldState, Portal, PortalState, PreparedStatement, RowSource, RunningStatement,
+            CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, PreparedStatement, RowSource,
+            RunningStatement,
         },
     },
     query::{RunningQuery, query_portal::ExecutorRowSource},
 };
 use crate::{
     plan::{QueryStatement, StatementPlan},
-    session::host::tables::PreparedInfo,
+    session::host::tables::CreationInfo,
 };
 
 /// Returns error 34000 for an unknown cursor.
@@ -55,7 +56,7 @@ impl Session {
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         if cursor.hold {
-            self.settings.check_unrestricted("create a cursor WITH HOLD")?;
+            self.settings.check_not_security_restricted("create a cursor WITH HOLD")?;
         }
         self.portals.check_new_name(&cursor.name)?;
 
@@ -65,14 +66,14 @@ impl Session {
             other => other.clone(),
         };
         let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
-        self.preparer().report_notices(&prepared, cursor.query_at as u32);
+        self.preparer().queue_analysis_notices(&prepared, cursor.query_at as u32);
 
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown_text = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let named = Some(PreparedInfo::new(&shown_text, true, &self.gateway));
+        let named = Some(CreationInfo::new(&shown_text, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
-            hold: if cursor.hold { HoldState::Declared } else { HoldState::No },
+            hold: if cursor.hold { CursorHoldState::Declared } else { CursorHoldState::No },
             is_paged: true,
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
@@ -82,7 +83,7 @@ impl Session {
         self.portals.insert(cursor.name.clone(), portal);
         // The statement's transaction ends with it, so the cursor's rows must be stored now.
         if single {
-            thread::block_on(self.hold_cursors())??;
+            thread::block_on(self.persist_holdable_cursors())??;
         }
         Ok(RunningStatement { is_autocommit: single, ..RunningStatement::completed("DECLARE CURSOR") })
     }
@@ -107,10 +108,10 @@ impl Session {
                 None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
             };
         cached_plan.set(Some(Arc::clone(&plan)));
-        let named = Some(PreparedInfo::new(query.text(), true, &self.gateway));
+        let named = Some(CreationInfo::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
 
-        let mut source = ExecutorRowSource::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
+        let mut source = ExecutorRowSource::for_cursor(query, running, scroll, &self.transaction.cumulative.spill);
         // A write must run to its end, however few of its rows are fetched.
         if source.query.writes {
             source.materialize(self)?;
@@ -157,7 +158,7 @@ impl Session {
         self.with_portal(&fetch.name, |session, portal| {
             // `left` is the number of rows to read, negative for backward. A portal outside of the executor moves only
             // forward.
-            let mut left = match (portal.query_rows(), fetch.motion) {
+            let mut left = match (portal.executor_row_source(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
                     return Ok(RunningStatement::completed(format!("MOVE {}", source.run_move(session, motion)?)));
                 }
@@ -192,13 +193,15 @@ impl Session {
     }
 
     /// Reads the next rows from a cursor into the output of the running FETCH.
-    pub(super) fn advance_cursor(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
+    pub(super) fn continue_fetch(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
         let RowSource::Cursor { name, left } = &mut running.source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
-            let Some(source) = portal.query_rows() else { return session.read_non_executor_portal(portal, left) };
+            let Some(source) = portal.executor_row_source() else {
+                return session.read_non_executor_portal(portal, left);
+            };
             let mut buffer = RowBuffer::default();
             source.read_rows(session, left, &mut buffer)?;
-            session.build_row_batch(&source.query, buffer, &running.shape, formats).map(Some)
+            session.build_row_batch(&source.query, buffer, &running.row_shape, formats).map(Some)
         })?;
         running.ready_batches.extend(batch);
         running.is_drained = *left == 0;
@@ -213,7 +216,7 @@ impl Session {
         keeps_rows: bool,
     ) -> SqlResult<pg::host::RowBatch> {
         self.with_portal(name, |session, portal| {
-            let source = portal.query_rows().ok_or_else(|| {
+            let source = portal.executor_row_source().ok_or_else(|| {
                 SqlError::unsupported("FETCH in a function from a portal that is no cursor over a query")
             })?;
             if !keeps_rows {
@@ -235,10 +238,16 @@ impl Session {
 
     /// Reads the next batch of a PL/pgSQL FOR loop into `rows`: up to `max_rows` rows, also those before an error.
     /// Returns `false` if the cursor has passed its last row.
-    pub(super) fn read_cursor(&mut self, name: &str, max_rows: u64, rows: &mut pg::host::RowBatch) -> SqlResult<bool> {
+    pub(super) fn read_cursor_batch(
+        &mut self,
+        name: &str,
+        max_rows: u64,
+        rows: &mut pg::host::RowBatch,
+    ) -> SqlResult<bool> {
         self.with_portal(name, |session, portal| {
-            let source =
-                portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
+            let source = portal
+                .executor_row_source()
+                .ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
             // Resuming the query for each single row is costly, so compute a batch early if the query allows it.
             if max_rows == 1 {
                 source.read_ahead(session)?;
@@ -260,12 +269,12 @@ impl Session {
         let pending = self.ensure_open_transaction()?.pending.clone();
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
         let breaks_on_rollback =
-            |portal: &Portal| portal.may_lock_ahead() || portal.has_unfinished_scan_of(unpublished, &catalog);
-        self.materialize_where(breaks_on_rollback, ExecutorRowSource::materialize).await
+            |portal: &Portal| portal.may_lock_unfetched_rows() || portal.has_unfinished_scan_of(unpublished, &catalog);
+        self.materialize_portals_if(breaks_on_rollback, ExecutorRowSource::materialize).await
     }
 
     /// Applies `materialize` to each portal that passes `filter`, and whose query has not run to its end.
-    async fn materialize_where(
+    async fn materialize_portals_if(
         &mut self,
         filter: impl Fn(&Portal) -> bool,
         materialize: fn(&mut ExecutorRowSource, &mut Session) -> SqlResult<()>,
@@ -275,20 +284,21 @@ impl Session {
             let Some(name) = self.portals.find_running(&filter) else { return Ok(()) };
             thread::enter().await?;
             self.with_portal(&name, |session, portal| {
-                portal.query_rows().map_or(Ok(()), |source| materialize(source, session))
+                portal.executor_row_source().map_or(Ok(()), |source| materialize(source, session))
             })?;
         }
     }
 
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
-    pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
+    pub(super) async fn persist_holdable_cursors(&mut self) -> SqlResult<()> {
         if self.transaction.check_not_failed().is_ok()
-            && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared)
+            && self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared)
         {
-            let is_declared_with_hold = |portal: &Portal| portal.hold == HoldState::Declared;
+            let is_declared_with_hold = |portal: &Portal| portal.hold == CursorHoldState::Declared;
             if let Err(error) =
-                Box::pin(self.materialize_where(is_declared_with_hold, ExecutorRowSource::materialize_for_hold)).await
+                Box::pin(self.materialize_portals_if(is_declared_with_hold, ExecutorRowSource::materialize_for_hold))
+                    .await
             {
                 self.portals.close_unheld();
                 self.rollback();

@@ -10,9 +10,9 @@ use crate::session::{Session, query::query_portal::ExecutorRowSource};
 
 /// The number of rows that a cursor returns before it reads ahead. A further row can be costly to find, and many
 /// functions want only the first few.
-const UNBATCHED_ROWS: u64 = 16;
+const ROWS_BEFORE_READ_AHEAD: u64 = 16;
 /// The most rows that a cursor computes at a time.
-const BATCH_ROWS: u64 = 128;
+const MAX_READ_AHEAD_ROWS: u64 = 128;
 
 impl ExecutorRowSource {
     /// Stores further rows of a cursor that has passed all its stored ones, if its query allows that. The error of such
@@ -21,7 +21,7 @@ impl ExecutorRowSource {
         let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         // Computing rows early must be unobservable: they may depend only on the parameters and the snapshot, and have
         // no side effects.
-        if rows.position() < UNBATCHED_ROWS
+        if rows.position() < ROWS_BEFORE_READ_AHEAD
             || rows.position() != rows.count()
             || !*running.may_read_ahead.get_or_insert_with(|| query.statement().is_function_of_snapshot())
         {
@@ -30,7 +30,7 @@ impl ExecutorRowSource {
 
         // The batch grows with the rows read so far, which bounds the work wasted if the function stops early.
         rows.discard_passed();
-        let mut left = rows.position().min(BATCH_ROWS);
+        let mut left = rows.position().min(MAX_READ_AHEAD_ROWS);
         let outcome = running.fetch_rows(session, |executor, _| {
             left -= 1;
             rows.store(executor.row()).map(|()| left > 0)

@@ -1,7 +1,7 @@
 //! The rows that a portal has read from its query, and its position among them.
 //!
 //! ```text
-//!   rows of the query, in order   `discarded_count` │ stored (`older_rows`, `newer_rows`) │ not computed yet
+//!   rows of the query, in order   `discarded_row_count` │ stored (`older_rows`, `newer_rows`) │ not computed yet
 //!   position: a row's number, from 1; 0 before the first row, and the row count plus one after the last
 //! ```
 //!
@@ -20,16 +20,16 @@ const BACKWARD_BUFFER_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub(crate) struct CursorRows {
     /// `Some(true)` for SCROLL, `Some(false)` if the cursor cannot go back, and `None` if it can without SCROLL.
-    scroll: Option<bool>,
+    scroll_option: Option<bool>,
     /// Whether going back would call a volatile function again in PostgreSQL, which the stored rows cannot reflect.
     repeats_volatile_calls: bool,
-    discarded_count: u64,
+    discarded_row_count: u64,
     older_rows: RowStore,
     newer_rows: RowStore,
     newer_bytes: usize,
     position: u64,
     /// The hidden columns of the row that was read last, which identify it for WHERE CURRENT OF.
-    row_address: Vec<Value>,
+    current_row_identity: Vec<Value>,
     /// Whether DELETE … WHERE CURRENT OF has run on that row.
     pub is_deleted: bool,
     /// The storage key that WHERE CURRENT OF has found for that row, after other transactions' changes. It is empty if
@@ -40,14 +40,14 @@ pub(crate) struct CursorRows {
 impl CursorRows {
     pub fn new(scroll: Option<bool>, space: &SpillSpace) -> Self {
         CursorRows {
-            scroll,
+            scroll_option: scroll,
             repeats_volatile_calls: false,
-            discarded_count: 0,
+            discarded_row_count: 0,
             older_rows: RowStore::new(space),
             newer_rows: RowStore::new(space),
             newer_bytes: 0,
             position: 0,
-            row_address: Vec::new(),
+            current_row_identity: Vec::new(),
             is_deleted: false,
             current_key: None,
         }
@@ -79,7 +79,7 @@ impl CursorRows {
         match (direction, is_on_row) {
             (Direction::Forward, true) => self.position += 1,
             (Direction::Forward, false) => {
-                self.position = self.discarded_count + 1;
+                self.position = self.discarded_row_count + 1;
                 return;
             }
             // A volatile condition may pass more rows on the way back.
@@ -88,7 +88,7 @@ impl CursorRows {
         }
 
         // A reversible cursor stores no rows, so all rows up to its position count as discarded.
-        self.discarded_count = self.position;
+        self.discarded_row_count = self.position;
     }
 
     /// Notes that COMMIT has stored the remaining rows. If none was read before, no function would be called again.
@@ -102,24 +102,24 @@ impl CursorRows {
 
     /// Returns the number of rows that the query has produced so far.
     pub fn count(&self) -> u64 {
-        self.discarded_count + (self.older_rows.len() + self.newer_rows.len()) as u64
+        self.discarded_row_count + (self.older_rows.len() + self.newer_rows.len()) as u64
     }
 
     /// Returns the hidden columns of the current row; `None` before the first row and after the last.
     pub fn address(&self) -> Option<&[Value]> {
-        (1..=self.count()).contains(&self.position).then_some(&self.row_address[..])
+        (1..=self.count()).contains(&self.position).then_some(&self.current_row_identity[..])
     }
 
     /// Records the hidden columns of the row that the cursor has moved to.
     pub fn set_address(&mut self, address: impl Iterator<Item = Value>) {
-        self.row_address.clear();
-        self.row_address.extend(address);
+        self.current_row_identity.clear();
+        self.current_row_identity.extend(address);
         self.is_deleted = false;
         self.current_key = None;
     }
 
     pub fn is_scrollable(&self) -> bool {
-        self.scroll != Some(false)
+        self.scroll_option != Some(false)
     }
 
     /// Stores the query's next row for later.
@@ -131,7 +131,7 @@ impl CursorRows {
     pub fn pass<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
         self.position += 1;
         if !self.is_scrollable() {
-            self.discarded_count += 1;
+            self.discarded_row_count += 1;
             return Ok(());
         }
         self.discard_passed();
@@ -145,11 +145,11 @@ impl CursorRows {
         // A cursor without SCROLL or NO SCROLL keeps two generations of rows, and drops the older when the newer is
         // full.
         if !self.is_scrollable() {
-            self.discarded_count = self.count();
+            self.discarded_row_count = self.count();
             self.newer_bytes = 0;
             self.newer_rows.clear();
-        } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BUFFER_BYTES {
-            self.discarded_count += self.older_rows.len() as u64;
+        } else if self.scroll_option.is_none() && self.newer_bytes > BACKWARD_BUFFER_BYTES {
+            self.discarded_row_count += self.older_rows.len() as u64;
             self.newer_bytes = 0;
             self.older_rows.clear();
             std::mem::swap(&mut self.older_rows, &mut self.newer_rows);
@@ -167,7 +167,7 @@ impl CursorRows {
             return Err(SqlError::unsupported(feature).with_hint(hint));
         }
         if position < self.position
-            && (!self.is_scrollable() || (self.discarded_count > 0 && position <= self.discarded_count))
+            && (!self.is_scrollable() || (self.discarded_row_count > 0 && position <= self.discarded_row_count))
         {
             return Err(forward_only());
         }
@@ -179,7 +179,7 @@ impl CursorRows {
     /// Reads the stored row at the current position into `row`. Returns `false` before the first row and after the
     /// last.
     pub fn current(&mut self, row: &mut Vec<Value>) -> SqlResult<bool> {
-        let Some(index) = self.position.checked_sub(self.discarded_count + 1) else { return Ok(false) };
+        let Some(index) = self.position.checked_sub(self.discarded_row_count + 1) else { return Ok(false) };
         match (index as usize).checked_sub(self.older_rows.len()) {
             Some(index) => self.newer_rows.get(index, row),
             None => self.older_rows.get(index as usize, row),

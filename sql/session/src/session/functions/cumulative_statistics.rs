@@ -22,7 +22,7 @@ use table::{
 
 use crate::session::{
     SessionView, TransactionAccess,
-    settings::{FETCH_CONSISTENCY, SEARCH_PATH, Settings, TrackFunctions},
+    settings::{FETCH_CONSISTENCY_SETTING, SEARCH_PATH_SETTING, Settings, TrackFunctions},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
@@ -30,12 +30,12 @@ const MAX_CACHED_VALUES: usize = 100_000;
 
 /// The cumulative statistics of the cluster at one time.
 struct StatisticsSnapshot {
-    totals: Totals,
+    cluster_counters: Totals,
     /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
-    summaries: BTreeMap<u32, Summary>,
-    session_counts: BTreeMap<u32, i32>,
+    analyze_summaries: BTreeMap<u32, Summary>,
+    session_count_by_database: BTreeMap<u32, i32>,
     /// When the snapshot was taken, in microseconds since 1970.
-    taken_us: u64,
+    taken_at_us: u64,
 }
 
 /// A session's own counts, and what it has read of the cluster's.
@@ -44,13 +44,13 @@ pub(crate) struct CumulativeStatistics {
     /// The node's working memory, with its temporary files counted for the session's database.
     pub spill: SpillSpace,
     /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
-    running_calls: Vec<(kv::Instant, Duration)>,
+    function_call_timers: Vec<(kv::Instant, Duration)>,
     /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
     snapshot: Option<Arc<StatisticsSnapshot>>,
     /// The values that the transaction has read under `stats_fetch_consistency = cache`, by oid and function.
-    values: BTreeMap<(u32, String), Datum>,
-    /// The value of `stats_fetch_consistency` under which `snapshot` and `values` were read.
-    consistency: String,
+    cached_values: BTreeMap<(u32, String), Datum>,
+    /// The value of `stats_fetch_consistency` under which `snapshot` and `cached_values` were read.
+    fetch_consistency: String,
 }
 
 impl CumulativeStatistics {
@@ -58,16 +58,16 @@ impl CumulativeStatistics {
         CumulativeStatistics {
             counters: Arc::new(counters),
             spill,
-            running_calls: Vec::new(),
+            function_call_timers: Vec::new(),
             snapshot: None,
-            values: BTreeMap::new(),
-            consistency: String::new(),
+            cached_values: BTreeMap::new(),
+            fetch_consistency: String::new(),
         }
     }
 
     pub fn begin_statement(&mut self) {
-        self.running_calls.clear();
-        if self.consistency != "snapshot" {
+        self.function_call_timers.clear();
+        if self.fetch_consistency != "snapshot" {
             self.snapshot = None;
         }
     }
@@ -80,7 +80,7 @@ impl CumulativeStatistics {
     /// Discards what has been read, like `pg_stat_clear_snapshot`.
     pub fn clear_snapshot(&mut self) {
         self.snapshot = None;
-        self.values.clear();
+        self.cached_values.clear();
     }
 
     /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
@@ -91,17 +91,17 @@ impl CumulativeStatistics {
             TrackFunctions::All => true,
         };
         if is_tracked {
-            self.running_calls.push((gateway.config().clock.now(), Duration::ZERO));
+            self.function_call_timers.push((gateway.config().clock.now(), Duration::ZERO));
         }
         is_tracked
     }
 
     /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
     pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
-        let (Some((started, nested_time)), Some(oid)) = (self.running_calls.pop(), function) else { return };
+        let (Some((started, nested_time)), Some(oid)) = (self.function_call_timers.pop(), function) else { return };
         let time = gateway.config().clock.now().since(started);
         // The caller's own time excludes the time of this call.
-        if let Some((_, callers_nested_time)) = self.running_calls.last_mut() {
+        if let Some((_, callers_nested_time)) = self.function_call_timers.last_mut() {
             *callers_nested_time += time;
         }
 
@@ -112,7 +112,7 @@ impl CumulativeStatistics {
 }
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
-const COUNTER_FUNCTIONS: [(&str, Counter); 28] = [
+const COUNTERS_BY_FUNCTION_NAME: [(&str, Counter); 28] = [
     ("numscans", Counter::Scans),
     ("tuples_returned", Counter::ScannedRows),
     ("dead_tuples", Counter::DeadRows),
@@ -147,7 +147,7 @@ const COUNTER_FUNCTIONS: [(&str, Counter); 28] = [
 const SERVER_WIDE_STATS_KINDS: [&str; 6] = ["archiver", "bgwriter", "checkpointer", "io", "slru", "wal"];
 
 fn counter_named(name: &str) -> Option<Counter> {
-    COUNTER_FUNCTIONS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
+    COUNTERS_BY_FUNCTION_NAME.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
 }
 
 /// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
@@ -185,22 +185,22 @@ fn object_exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
 
 /// The functions that read and reset the statistics, with the parts of the session that one call needs.
 pub(super) struct StatisticsFunctions<'a> {
-    cumulative: &'a mut CumulativeStatistics,
+    session_statistics: &'a mut CumulativeStatistics,
     /// The current value of `stats_fetch_consistency`.
-    consistency: &'a str,
+    fetch_consistency: &'a str,
     gateway: &'a Gateway,
     leased_catalog: &'a LeasedCatalog,
     catalog: Arc<CatalogSnapshot>,
-    database: u32,
+    database_oid: u32,
 }
 
 impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
-    fn consistent_statistics(&mut self) -> &mut CumulativeStatistics {
-        let statistics = &mut *self.cumulative;
-        let consistency = self.consistency;
-        if statistics.consistency != consistency {
-            consistency.clone_into(&mut statistics.consistency);
+    fn apply_fetch_consistency(&mut self) -> &mut CumulativeStatistics {
+        let statistics = &mut *self.session_statistics;
+        let consistency = self.fetch_consistency;
+        if statistics.fetch_consistency != consistency {
+            consistency.clone_into(&mut statistics.fetch_consistency);
             statistics.clear_snapshot();
         }
         statistics
@@ -208,7 +208,7 @@ impl StatisticsFunctions<'_> {
 
     /// Returns the statistics of all nodes. They are fetched once, and then reused as `stats_fetch_consistency` says.
     async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
-        if let Some(snapshot) = &self.consistent_statistics().snapshot {
+        if let Some(snapshot) = &self.apply_fetch_consistency().snapshot {
             return Ok(Arc::clone(snapshot));
         }
 
@@ -220,14 +220,18 @@ impl StatisticsFunctions<'_> {
 
         let totals = Totals::fetch(&client).await?;
         let summaries = statistics::summaries(&client).await?;
-        let snapshot =
-            StatisticsSnapshot { totals, summaries, session_counts: sessions, taken_us: self.gateway.now_us() };
-        Ok(Arc::clone(self.consistent_statistics().snapshot.insert(Arc::new(snapshot))))
+        let snapshot = StatisticsSnapshot {
+            cluster_counters: totals,
+            analyze_summaries: summaries,
+            session_count_by_database: sessions,
+            taken_at_us: self.gateway.now_us(),
+        };
+        Ok(Arc::clone(self.apply_fetch_consistency().snapshot.insert(Arc::new(snapshot))))
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        object_exists(&self.catalog, oid) || object_exists(&self.leased_catalog.of(self.database), oid)
+        object_exists(&self.catalog, oid) || object_exists(&self.leased_catalog.of(self.database_oid), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<statistic>`. Returns NULL for a statistic that is not tracked.
@@ -243,9 +247,9 @@ impl StatisticsFunctions<'_> {
             }
             [Datum::Oid(oid)] => *oid,
             [] if statistic == "snapshot_timestamp" => {
-                let statistics = self.consistent_statistics();
-                let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.consistency == "snapshot");
-                return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_us.cast_signed())));
+                let statistics = self.apply_fetch_consistency();
+                let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.fetch_consistency == "snapshot");
+                return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_at_us.cast_signed())));
             }
             _ => return Ok(Datum::Null),
         };
@@ -260,21 +264,21 @@ impl StatisticsFunctions<'_> {
 
         // The `xact_` functions show this session's own counts, and need no snapshot.
         if let Some(counter) = statistic.strip_prefix("xact_").and_then(counter_named) {
-            let count = self.cumulative.counters.get(counter, oid);
+            let count = self.session_statistics.counters.get(counter, oid);
             return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
         }
 
         // With `stats_fetch_consistency = cache`, a value stays the same once the transaction has read it.
         let key = (oid, statistic.to_owned());
-        if let Some(cached) = self.consistent_statistics().values.get(&key) {
+        if let Some(cached) = self.apply_fetch_consistency().cached_values.get(&key) {
             return Ok(cached.clone());
         }
 
         let snapshot = self.statistics_snapshot().await?;
         let value = self.read_statistic(&snapshot, statistic, oid);
-        let statistics = self.consistent_statistics();
-        if statistics.consistency == "cache" && statistics.values.len() < MAX_CACHED_VALUES {
-            statistics.values.insert(key, value.clone());
+        let statistics = self.apply_fetch_consistency();
+        if statistics.fetch_consistency == "cache" && statistics.cached_values.len() < MAX_CACHED_VALUES {
+            statistics.cached_values.insert(key, value.clone());
         }
         Ok(value)
     }
@@ -283,14 +287,14 @@ impl StatisticsFunctions<'_> {
     fn read_statistic(&self, snapshot: &StatisticsSnapshot, statistic: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(statistic) {
             // A counter that only this session has begun to count is 0 rather than missing.
-            let is_counting = || self.cumulative.counters.get(counter, oid).map(|_| 0);
-            let count = snapshot.totals.get(counter, oid).or_else(is_counting);
+            let is_counting = || self.session_statistics.counters.get(counter, oid).map(|_| 0);
+            let count = snapshot.cluster_counters.get(counter, oid).or_else(is_counting);
             return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
 
         let catalog = &self.catalog;
         let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
-        let summary = table.and_then(|table| snapshot.summaries.get(&table.storage_id));
+        let summary = table.and_then(|table| snapshot.analyze_summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
         let analysed = |automatic: bool| {
             let summary = summary.filter(|summary| summary.automatic == automatic && summary.analysed_us > 0);
@@ -299,15 +303,16 @@ impl StatisticsFunctions<'_> {
 
         match statistic {
             "live_tuples" => {
-                let counted = table.and_then(|table| snapshot.totals.get(Counter::LiveRows, table.contents_id()));
+                let counted =
+                    table.and_then(|table| snapshot.cluster_counters.get(Counter::LiveRows, table.contents_id()));
                 counter_datum(Counter::LiveRows, summary.map(|summary| summary.latest_size().0).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
-            "db_stat_reset_time" => time(snapshot.totals.get(Counter::ResetTime, oid)),
+            "db_stat_reset_time" => time(snapshot.cluster_counters.get(Counter::ResetTime, oid)),
             // Conflicts with recovery occur only on a standby server.
             "db_conflict_all" => Datum::Int8(0),
-            "db_numbackends" => Datum::Int4(snapshot.session_counts.get(&oid).copied().unwrap_or(0)),
+            "db_numbackends" => Datum::Int4(snapshot.session_count_by_database.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
     }
@@ -320,7 +325,7 @@ impl StatisticsFunctions<'_> {
 
         let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
-        let is_this_database = database == oids::database(self.database);
+        let is_this_database = database == oids::database(self.database_oid);
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
             "database" => object == 0 && self.has_statistics(database),
             "relation" => is_this_database && pg::oids::table_of(object).is_some() && self.has_statistics(object),
@@ -349,7 +354,7 @@ impl StatisticsFunctions<'_> {
             return Err(denied(format!("permission denied for function {name}")));
         }
 
-        let of_database = CountersRequest { database_id: self.database, ..CountersRequest::default() };
+        let of_database = CountersRequest { database_id: self.database_oid, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
                 let role_oid = role as u32;
@@ -373,20 +378,25 @@ impl TransactionAccess<'_> {
     pub(super) fn statistics_functions(&mut self) -> StatisticsFunctions<'_> {
         StatisticsFunctions {
             catalog: self.snapshot(),
-            cumulative: &mut self.transaction.cumulative,
-            consistency: self.settings.show(FETCH_CONSISTENCY).unwrap_or_default(),
+            session_statistics: &mut self.transaction.cumulative,
+            fetch_consistency: self.settings.show(FETCH_CONSISTENCY_SETTING).unwrap_or_default(),
             gateway: self.gateway,
             leased_catalog: self.catalog,
-            database: self.backend.database.id,
+            database_oid: self.backend.database.id,
         }
     }
 }
 
 /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
-pub(crate) fn count_statement(view: &SessionView<'_>, sql: &str, tag: &str, (started, mark): (kv::Instant, PathMark)) {
+pub(crate) fn record_in_pg_stat_statements(
+    view: &SessionView<'_>,
+    sql: &str,
+    tag: &str,
+    (started, mark): (kv::Instant, PathMark),
+) {
     let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
     let role_and_database = (view.snapshot().user(), oids::database(view.backend.database.id));
-    let search_path = view.settings.show(SEARCH_PATH).unwrap_or_default();
+    let search_path = view.settings.show(SEARCH_PATH_SETTING).unwrap_or_default();
     let time = view.gateway.config().clock.now().since(started);
     view.gateway.statements().record(role_and_database, (sql, search_path), rows, time, mark.round_trips());
 }

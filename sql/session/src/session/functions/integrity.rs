@@ -24,13 +24,13 @@ const CHECK_TABLE_FUNCTION: &str = "flaredb.check_table";
 const DEFAULT_DATABASE: &str = "postgres";
 
 /// Returns the tables that an integrity check reads: this table, its partitions, and the tables that they reference.
-fn tables_read(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
+fn tables_read_by_check(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
     let reached = catalog.with_partitions(table).into_iter().flat_map(|member| catalog.reached_by_insert(member.id));
     reached.map(|(id, _)| id).collect()
 }
 
 /// The table with this oid. Fails with 42809 for another kind of relation, 42P01 for an unknown oid.
-fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
+fn table_by_oid(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
     if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
         return Ok(table);
     }
@@ -44,7 +44,7 @@ fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
 }
 
 /// Fails with 42501 unless the user may read every row and column, because the check's report shows row values.
-fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
+fn check_full_read_privilege(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
     catalog.check_columns(table, &[], acl::SELECT)?;
     if catalog.has_row_security(table, catalog.user()) {
         let message = format!("query would be affected by row-level security policy for table \"{}\"", table.name);
@@ -58,28 +58,30 @@ impl Session {
     /// the table with this oid as one `text[]`, with three elements for each: kind, object and detail.
     pub(crate) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
-        let faults = self.check_table(oid).await?;
+        let faults = self.check_table_integrity(oid).await?;
         let texts = faults.into_iter().flat_map(|fault| [fault.kind.name().to_owned(), fault.object, fault.detail]);
         Ok(Datum::Other(pg::io::send(pg::oid::TEXT_ARRAY, &privileges::array(texts))?.into()))
     }
 
     /// Locks the table with this oid, and returns the inconsistencies among its rows, indexes and constraints.
-    async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
+    async fn check_table_integrity(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
         if self.transaction.is_as_of() {
             return Err(SqlError::unsupported(format!("{CHECK_TABLE_FUNCTION} AS OF SYSTEM TIME")));
         }
 
         loop {
             let catalog = self.snapshot();
-            let table = table_of(&catalog, oid)?;
-            authorize(&catalog, table)?;
+            let table = table_by_oid(&catalog, oid)?;
+            check_full_read_privilege(&catalog, table)?;
 
-            let tables = tables_read(&catalog, table.id);
+            let tables = tables_read_by_check(&catalog, table.id);
             let mut access = self.transaction();
             access
-                .lock_tables_for(CHECK_TABLE_FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect())
+                .lock_tables_until_stable(CHECK_TABLE_FUNCTION, |_| {
+                    tables.iter().map(|id| (*id, Mode::AccessShare)).collect()
+                })
                 .await?;
-            let (reader, _) = access.newest_reader(&tables).await?;
+            let (reader, _) = access.reader_at_new_snapshot(&tables).await?;
 
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.
@@ -99,18 +101,18 @@ impl Session {
 
     /// Checks the integrity of the table `name`, or of all permanent tables if `name` is empty. Each table is checked
     /// in a separate transaction.
-    async fn check_database(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
+    async fn check_database_integrity(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
         self.catalog.held().await?;
         let catalog = self.snapshot();
         let tables: Vec<&Table> = match name {
             "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),
-            _ => vec![table_of(&catalog, oids::relation(&catalog, name)?)?],
+            _ => vec![table_by_oid(&catalog, oids::relation(&catalog, name)?)?],
         };
 
         for table in tables {
             self.begin_statement(CHECK_TABLE_FUNCTION)?;
             self.ensure_open_transaction()?;
-            let faults = self.check_table(oids::of(table.id)).await;
+            let faults = self.check_table_integrity(oids::of(table.id)).await;
             self.rollback();
 
             // A table that was dropped meanwhile is no fault.
@@ -145,7 +147,10 @@ impl SqlNode {
 
             let mut response = CheckTablesResponse::default();
             for database in databases {
-                self.superuser_session(&database)?.check_database(&request.table, &mut response).boxed().await?;
+                self.superuser_session(&database)?
+                    .check_database_integrity(&request.table, &mut response)
+                    .boxed()
+                    .await?;
             }
             Ok(response)
         })

@@ -21,10 +21,10 @@ const MAX_DESCRIPTORS: usize = 65_536;
 /// The maximum number of bytes that one call reads: PostgreSQL's limit for a `bytea`.
 const MAX_READ_BYTES: u64 = (1 << 30) - 5;
 /// New large objects get oids from this range, which stays within an `integer` and above the oids in most dumps.
-const FIRST_OID: u64 = 1_000_000_000;
-const OID_COUNT: u64 = 1_000_000_007;
+const FIRST_LARGE_OBJECT_OID: u64 = 1_000_000_000;
+const OID_RANGE_SIZE: u64 = 1_000_000_007;
 /// How many oids are tried for a new object. Each try doubles the distance, to get past a run of restored objects.
-const OID_ATTEMPTS: u32 = 60;
+const MAX_OID_ATTEMPTS: u32 = 60;
 
 /// An open large object.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ struct LargeObjectDescriptor {
     /// The snapshot of `lo_open`, at which a read-only descriptor reads. `None` for a writable descriptor.
     snapshot: Option<LargeObjects>,
     /// The number of savepoints that existed when the object was opened.
-    savepoints: usize,
+    savepoint_depth: usize,
 }
 
 /// The large objects that a transaction has open, by the numbers of their descriptors.
@@ -45,14 +45,14 @@ impl Descriptors {
     /// Closes the descriptors that were opened after the savepoint at this position.
     pub(crate) fn roll_back_to(&mut self, savepoint: usize) {
         for slot in &mut self.0 {
-            slot.take_if(|open| open.savepoints > savepoint);
+            slot.take_if(|open| open.savepoint_depth > savepoint);
         }
     }
 
     /// Hands the descriptors that were opened after the savepoint at this position over to the enclosing level.
-    pub(crate) fn release(&mut self, savepoint: usize) {
+    pub(crate) fn release_savepoint(&mut self, savepoint: usize) {
         for open in self.0.iter_mut().flatten() {
-            open.savepoints = open.savepoints.min(savepoint);
+            open.savepoint_depth = open.savepoint_depth.min(savepoint);
         }
     }
 
@@ -82,18 +82,18 @@ pub(crate) fn is_lo_function(name: &str) -> bool {
     name.starts_with("lo_") || matches!(name, "loread" | "lowrite" | "obj_description" | "has_largeobject_privilege")
 }
 
-fn invalid_argument(message: String) -> SqlError {
+fn invalid_argument_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
 /// Validates a position in an object. `what` names it in the error.
 fn check_position(target: i64, what: &str) -> SqlResult<u64> {
     let valid = u64::try_from(target).ok().filter(|target| *target <= MAX_BYTES);
-    valid.ok_or_else(|| invalid_argument(format!("invalid large object {what} target: {target}")))
+    valid.ok_or_else(|| invalid_argument_error(format!("invalid large object {what} target: {target}")))
 }
 
 /// Returns a position as the result of the function `name`. Only the functions that end in 64 return a `bigint`.
-fn position_result(name: &str, number: i64, position: u64) -> SqlResult<Datum> {
+fn position_datum(name: &str, number: i64, position: u64) -> SqlResult<Datum> {
     match i32::try_from(position) {
         _ if name.ends_with("64") => Ok(Datum::Int8(position.cast_signed())),
         Ok(position) => Ok(Datum::Int4(position)),
@@ -111,7 +111,7 @@ fn parse_oid(name: &ObjectName) -> SqlResult<u32> {
 }
 
 /// Evaluates a function for which [`is_lo_function`] holds. No argument is NULL.
-pub(crate) async fn large_object_function(
+pub(crate) async fn eval_large_object_function(
     access: &mut TransactionAccess<'_>,
     name: &str,
     arguments: &[Datum],
@@ -129,7 +129,7 @@ pub(crate) async fn large_object_function(
         "obj_description" => {
             Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
         }
-        "has_largeobject_privilege" => has_privilege(access, arguments).await,
+        "has_largeobject_privilege" => has_largeobject_privilege(access, arguments).await,
         "lo_creat" => create_large_object(access, "lo_creat()", 0, &[]).await,
         "lo_create" => create_large_object(access, "lo_create()", oid, &[]).await,
         "lo_from_bytea" => create_large_object(access, "lo_from_bytea()", oid, data).await,
@@ -140,11 +140,11 @@ pub(crate) async fn large_object_function(
         }
         "lo_get" => {
             let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
-            let length =
-                u64::try_from(length).map_err(|_| invalid_argument("requested length cannot be negative".into()))?;
+            let length = u64::try_from(length)
+                .map_err(|_| invalid_argument_error("requested length cannot be negative".into()))?;
 
             let objects = current_large_objects(access).await?;
-            let metadata = permitted_metadata(access, &objects, oid, acl::SELECT).await?;
+            let metadata = metadata_if_permitted(access, &objects, oid, acl::SELECT).await?;
             let offset = check_position(number(1), "seek")?;
             let data = read_large_object(&access.guard(), &objects, oid, &metadata, offset, length).await?;
             Ok(Datum::Bytea(data.into()))
@@ -152,9 +152,9 @@ pub(crate) async fn large_object_function(
         "lo_put" => {
             access.admit_write("lo_put()", false)?;
             let objects = lock_large_object(access, oid).await?;
-            let metadata = permitted_metadata(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
+            let metadata = metadata_if_permitted(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
             let offset = check_position(number(1), "seek")?;
-            write(&objects, oid, metadata, offset, data).await?;
+            write_large_object(&objects, oid, metadata, offset, data).await?;
             Ok(Datum::text(""))
         }
         "lo_open" => open_large_object(access, oid, number(1)).await,
@@ -165,7 +165,7 @@ pub(crate) async fn large_object_function(
             Ok(Datum::Int4(0))
         }
         "lo_tell" | "lo_tell64" => {
-            position_result(name, descriptor, access.ensure_open()?.large_objects.get(descriptor)?.position)
+            position_datum(name, descriptor, access.ensure_open()?.large_objects.get(descriptor)?.position)
         }
         "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, descriptor, number(1), number(2)).await,
         "lowrite" => write_descriptor(access, descriptor, data).await,
@@ -181,7 +181,7 @@ pub(crate) async fn large_object_function(
 }
 
 /// Implements `has_largeobject_privilege`, which is NULL for a missing object.
-async fn has_privilege(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+async fn has_largeobject_privilege(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let catalog = access.snapshot();
     let (role, oid, requested) = system::access::privilege_inquiry::large_object_inquiry(&catalog, arguments)?;
     let Some(metadata) = current_large_objects(access).await?.metadata(oid).await? else { return Ok(Datum::Null) };
@@ -202,8 +202,8 @@ pub(crate) async fn current_large_objects(access: &mut TransactionAccess<'_>) ->
 /// transaction keeps a snapshot that is older than the object's last change.
 async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<LargeObjects> {
     let keys = [large_object::metadata_key(access.backend.database.id, oid)];
-    let lock = access.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
-    let locking_txn = access.locking_txn().await?;
+    let lock = access.settings.table_lock_request("a large object").row_lock(kv::RowLockMode::Update);
+    let locking_txn = access.kv_txn_for_locks().await?;
     let guard = access.guard();
     let locked_rows = guard.run(async { Ok(locking_txn.lock_rows(&keys, &lock).await?) }).await?;
 
@@ -219,7 +219,7 @@ async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlR
 }
 
 /// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
-async fn permitted_metadata(
+async fn metadata_if_permitted(
     access: &mut TransactionAccess<'_>,
     objects: &LargeObjects,
     oid: u32,
@@ -255,12 +255,12 @@ async fn create_large_object(
 
     // Start the search for an unused oid at a cluster-wide unique number, so that concurrent sessions rarely collide.
     let gateway = access.gateway;
-    let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
+    let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_RANGE_SIZE } else { 0 };
     let mut oid = requested_oid;
-    let attempts = if requested_oid == 0 { OID_ATTEMPTS } else { 1 };
+    let attempts = if requested_oid == 0 { MAX_OID_ATTEMPTS } else { 1 };
     for attempt in 0..attempts {
         if requested_oid == 0 {
-            oid = (FIRST_OID + (id + (1 << attempt)) % OID_COUNT) as u32;
+            oid = (FIRST_LARGE_OBJECT_OID + (id + (1 << attempt)) % OID_RANGE_SIZE) as u32;
             // Locking an existing object would make its writers wait for this transaction.
             if current_large_objects(access).await?.metadata(oid).await?.is_some() {
                 continue;
@@ -273,7 +273,7 @@ async fn create_large_object(
             let owner = access.snapshot().user();
             let metadata =
                 Metadata { owner, acl: grant::first_acl(&catalog, Class::LargeObject, None, owner), length: 0 };
-            write(&objects, oid, metadata, 0, data).await?;
+            write_large_object(&objects, oid, metadata, 0, data).await?;
             return Ok(Datum::Oid(oid));
         }
     }
@@ -310,18 +310,20 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     if writes {
         access.admit_write("lo_open(INV_WRITE)", false)?;
     } else if flags & INV_READ == 0 {
-        return Err(invalid_argument(format!("invalid flags for opening a large object: {flags}")));
+        return Err(invalid_argument_error(format!("invalid flags for opening a large object: {flags}")));
     }
 
     let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
     let privileges = if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT };
-    permitted_metadata(access, &objects, oid, privileges).await?;
+    metadata_if_permitted(access, &objects, oid, privileges).await?;
 
     let open = access.ensure_open()?;
     // As in PostgreSQL, a read-only descriptor keeps seeing the object as it is now.
     let snapshot = (!writes).then_some(objects);
     let savepoints = open.savepoints.len();
-    open.large_objects.add(LargeObjectDescriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
+    open.large_objects
+        .add(LargeObjectDescriptor { oid, position: 0, snapshot, savepoint_depth: savepoints })
+        .map(Datum::Int4)
 }
 
 /// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
@@ -343,9 +345,9 @@ async fn read_or_seek(
     } else {
         // `whence` is SEEK_SET (0), SEEK_CUR (1) or SEEK_END (2).
         let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
-        let origin = origin.ok_or_else(|| invalid_argument(format!("invalid whence setting: {whence}")))?;
+        let origin = origin.ok_or_else(|| invalid_argument_error(format!("invalid whence setting: {whence}")))?;
         let target = check_position(origin.cast_signed().wrapping_add(amount), "seek")?;
-        (target, position_result(name, number, target))
+        (target, position_datum(name, number, target))
     };
 
     access.ensure_open()?.large_objects.get(number)?.position = new_position;
@@ -372,7 +374,7 @@ async fn lock_writable_descriptor(
 
 async fn write_descriptor(access: &mut TransactionAccess<'_>, number: i64, data: &[u8]) -> SqlResult<Datum> {
     let (objects, open, metadata) = lock_writable_descriptor(access, "lowrite()", number).await?;
-    write(&objects, open.oid, metadata, open.position, data).await?;
+    write_large_object(&objects, open.oid, metadata, open.position, data).await?;
     access.ensure_open()?.large_objects.get(number)?.position += data.len() as u64;
     Ok(Datum::Int4(data.len() as i32))
 }
@@ -421,7 +423,7 @@ pub(crate) async fn change_large_object_access(
 
 /// Completes an authorized REASSIGN OWNED, which gives the large objects of `role` to `heir`, or DROP OWNED, which
 /// deletes them and revokes the role's privileges on all others.
-pub(crate) async fn disown_large_objects(
+pub(crate) async fn reassign_or_drop_large_objects(
     access: &mut TransactionAccess<'_>,
     role: u32,
     heir: Option<u32>,
@@ -458,7 +460,7 @@ pub(crate) async fn disown_large_objects(
 
 /// Fails with 2BP01 if one of the roles that DROP ROLE names owns a large object in any database, or has privileges
 /// on one.
-pub(crate) async fn check_roles_without_large_objects(
+pub(crate) async fn check_no_large_object_dependencies(
     access: &mut TransactionAccess<'_>,
     names: &[String],
 ) -> SqlResult<()> {
@@ -466,7 +468,7 @@ pub(crate) async fn check_roles_without_large_objects(
     const MAX_OBJECTS_IN_ERROR: usize = 100;
 
     let catalog = access.snapshot();
-    let txn = access.locking_txn().await?.at_fresh_snapshot();
+    let txn = access.kv_txn_for_locks().await?.at_fresh_snapshot();
     let databases = Vec::from_iter(catalog.databases());
     for name in names {
         let Some(role) = catalog.roles().named(name).map(|role| role.oid) else { continue };
@@ -496,9 +498,15 @@ pub(crate) async fn check_roles_without_large_objects(
 }
 
 /// Writes to a locked object. Fails with 22023 if it would grow beyond the maximum length.
-async fn write(objects: &LargeObjects, oid: u32, metadata: Metadata, offset: u64, data: &[u8]) -> SqlResult<()> {
+async fn write_large_object(
+    objects: &LargeObjects,
+    oid: u32,
+    metadata: Metadata,
+    offset: u64,
+    data: &[u8],
+) -> SqlResult<()> {
     if offset + data.len() as u64 > MAX_BYTES {
-        return Err(invalid_argument(format!("invalid large object write request size: {}", data.len())));
+        return Err(invalid_argument_error(format!("invalid large object write request size: {}", data.len())));
     }
     objects.write(oid, metadata, offset, data).await
 }

@@ -25,13 +25,14 @@ use gateway::{
 use proto::wire::SignalRequest;
 
 use super::{
-    Session, SessionView, SettingsEditor, TransactionAccess, settings::Settings, transaction::recording::emit_message,
-    utility::subscription::reset_subscription_statistics, walsender::slots,
+    Session, SessionView, SettingsEditor, TransactionAccess, settings::Settings,
+    transaction::recording::emit_logical_message, utility::subscription::reset_subscription_statistics,
+    walsender::slots,
 };
 use crate::session::settings::identity;
 
 /// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
-const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_SLEEP_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MICROS_PER_DAY: i64 = 24 * 3600 * 1_000_000;
@@ -40,12 +41,12 @@ pub(super) const TRANSACTION_MODE_SETTINGS: [&str; 3] =
     ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
 /// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
-pub(crate) fn is_transaction_mode(name: &str) -> bool {
+pub(crate) fn is_transaction_mode_setting(name: &str) -> bool {
     TRANSACTION_MODE_SETTINGS.iter().any(|mode| mode.eq_ignore_ascii_case(name))
 }
 
 /// The result of a function that returns `void`.
-fn void() -> Datum {
+fn void_datum() -> Datum {
     Datum::text("")
 }
 
@@ -73,15 +74,15 @@ impl Session {
             "pg_notify" => {
                 let argument = |at: usize| text_argument(arguments, at).unwrap_or_default();
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
-                Ok(void())
+                Ok(void_datum())
             }
-            "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.settings.invoker()))),
+            "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.settings.invoker_role_oid()))),
             "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
-                Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void())
+                Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void_datum())
             }
             _ if slots::is_slot_function(name) => {
-                Box::pin(self.transaction().slot_access().slot_function(name, arguments)).await
+                Box::pin(self.transaction().slot_access().eval_scalar_function(name, arguments)).await
             }
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
@@ -94,12 +95,14 @@ impl Session {
 async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
     match name {
         _ if let Some(operation) = name.strip_prefix("pg_replication_origin_") => {
-            Box::pin(origins::origin_function(access, operation, arguments)).await
+            Box::pin(origins::eval_origin_function(access, operation, arguments)).await
         }
         "current_query" => Ok(Datum::text(access.backend.current_query())),
         "system_user" => Ok(access.backend.system_user().map_or(Datum::Null, Datum::text)),
         "current_setting" => current_setting(&access.view(), arguments),
-        "setseed" if let [Datum::Float8(seed)] = arguments => access.transaction.set_seed(*seed).map(|()| void()),
+        "setseed" if let [Datum::Float8(seed)] = arguments => {
+            access.transaction.set_random_seed(*seed).map(|()| void_datum())
+        }
         "pg_client_encoding" => Ok(Datum::text(access.settings.parsed.client_encoding.name())),
         "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
         // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
@@ -120,18 +123,18 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
             if !duration.is_zero() {
                 access.gateway.config().clock.sleep(duration).await;
             }
-            Ok(void())
+            Ok(void_datum())
         }
         "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
-            access.transaction.routines.table_rewrite(name)
+            access.transaction.routines.eval_table_rewrite_function(name)
         }
-        "pg_logical_emit_message" => Box::pin(emit_message(access, arguments)).await,
+        "pg_logical_emit_message" => Box::pin(emit_logical_message(access, arguments)).await,
         "pg_export_snapshot" => access.export_snapshot().await.map(Datum::text),
         _ if large_objects::is_lo_function(name) => {
-            Box::pin(large_objects::large_object_function(access, name, arguments)).await
+            Box::pin(large_objects::eval_large_object_function(access, name, arguments)).await
         }
         _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
-            access.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
+            access.statistics_functions().reset_statistics(name, arguments).await.map(|()| void_datum())
         }
         _ if let Some(statistic) = name.strip_prefix("pg_stat_get_") => {
             access.statistics_functions().eval_stat_get(statistic, arguments).await
@@ -139,7 +142,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_stat_have_stats" => Box::pin(access.statistics_functions().pg_stat_have_stats(arguments)).await,
         "pg_stat_clear_snapshot" => {
             access.transaction.cumulative.clear_snapshot();
-            Ok(void())
+            Ok(void_datum())
         }
         "pg_settings_get_flags" => setting_flags(access.settings, text_argument(arguments, 0).unwrap_or_default()),
         "pg_postmaster_start_time" | "pg_conf_load_time" => Ok(Datum::TimestampTz(access.gateway.started_us() as i64)),
@@ -149,13 +152,13 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
             Ok(Datum::Other(xid::current_xid(access).await?.to_be_bytes().to_vec().into()))
         }
-        "txid_current_snapshot" => xid::xid_snapshot(access, xid::TXID_SNAPSHOT).await,
-        "pg_current_snapshot" => xid::xid_snapshot(access, xid::PG_SNAPSHOT).await,
+        "txid_current_snapshot" => xid::current_xid_snapshot(access, xid::TXID_SNAPSHOT_OID).await,
+        "pg_current_snapshot" => xid::current_xid_snapshot(access, xid::PG_SNAPSHOT_OID).await,
         _ if name.ends_with("_size") => {
             sizes::eval_size_function(access.gateway, &access.snapshot(), access.catalog, name, arguments).await
         }
         "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
-        _ => match AdvisoryCall::from_name(name) {
+        _ => match AdvisoryLockCall::from_name(name) {
             Some(call) => {
                 access.backend.advisory.set_timeout(access.settings.parsed.lock_timeout);
                 call.run(access.backend, arguments).await
@@ -192,7 +195,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     let exists = view.gateway.backends().signal(&signal) || client.signal(signal).await?;
 
     let clock = Arc::clone(&view.gateway.config().clock);
-    let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
+    let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_SLEEP_DURATION);
     if !exists || timeout_ms == 0 {
         return Ok(Datum::Bool(exists));
     }
@@ -229,7 +232,8 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
 
 fn current_setting(view: &SessionView<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let name = text_argument(arguments, 0).unwrap_or_default();
-    let with_modes = if is_transaction_mode(name) { Some(view.settings_with_modes()?) } else { None };
+    let with_modes =
+        if is_transaction_mode_setting(name) { Some(view.settings_with_transaction_modes()?) } else { None };
     match with_modes.as_ref().unwrap_or(view.settings).show(name) {
         Ok(value) => Ok(Datum::text(value)),
         Err(error) if is_argument_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
@@ -242,7 +246,9 @@ fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult
     let name = text_argument(arguments, 0)
         .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
     match text_argument(arguments, 1) {
-        Some(value) if is_transaction_mode(name) => editor.transaction().set_transaction_mode(name, value, true)?,
+        Some(value) if is_transaction_mode_setting(name) => {
+            editor.transaction().set_transaction_mode(name, value, true)?
+        }
         value => editor.assign_setting(name, value, is_argument_true(arguments, 2))?,
     }
     current_setting(&editor.view(), &arguments[..1])
@@ -250,13 +256,13 @@ fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult
 
 /// The operation and mode of an advisory lock function.
 #[derive(Clone, Copy)]
-struct AdvisoryCall {
-    kind: AdvisoryOperation,
-    shared: bool,
+struct AdvisoryLockCall {
+    operation: AdvisoryLockOperation,
+    is_shared: bool,
 }
 
 #[derive(Clone, Copy)]
-enum AdvisoryOperation {
+enum AdvisoryLockOperation {
     /// A `pg_advisory_lock*` or `pg_advisory_xact_lock*` function: waits for the lock, and returns void.
     Lock(Scope),
     /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
@@ -267,9 +273,9 @@ enum AdvisoryOperation {
     UnlockAll,
 }
 
-impl AdvisoryCall {
+impl AdvisoryLockCall {
     fn from_name(name: &str) -> Option<Self> {
-        use AdvisoryOperation::{Lock, Try, Unlock, UnlockAll};
+        use AdvisoryLockOperation::{Lock, Try, Unlock, UnlockAll};
         let shared = name.ends_with("_shared");
         let kind = match name.strip_suffix("_shared").unwrap_or(name) {
             "pg_advisory_lock" => Lock(Scope::Session),
@@ -280,7 +286,7 @@ impl AdvisoryCall {
             "pg_advisory_unlock_all" => UnlockAll,
             _ => return None,
         };
-        Some(AdvisoryCall { kind, shared })
+        Some(AdvisoryLockCall { operation: kind, is_shared: shared })
     }
 
     /// Takes or releases the advisory lock that the arguments name: one `bigint`, or two integers.
@@ -293,18 +299,18 @@ impl AdvisoryCall {
         };
 
         let locks = &backend.advisory;
-        let shared = self.shared;
-        match self.kind {
-            AdvisoryOperation::Lock(scope) => {
+        let shared = self.is_shared;
+        match self.operation {
+            AdvisoryLockOperation::Lock(scope) => {
                 locks.take(AdvisoryRequest { name, shared, scope, wait: true, label: backend.label() }).await?;
-                Ok(void())
+                Ok(void_datum())
             }
-            AdvisoryOperation::Try(scope) => {
+            AdvisoryLockOperation::Try(scope) => {
                 let is_acquired =
                     locks.take(AdvisoryRequest { name, shared, scope, wait: false, label: backend.label() }).await?;
                 Ok(Datum::Bool(is_acquired))
             }
-            AdvisoryOperation::Unlock => {
+            AdvisoryLockOperation::Unlock => {
                 let unlocked = locks.unlock(name, shared).await;
                 if !unlocked {
                     let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
@@ -313,9 +319,9 @@ impl AdvisoryCall {
                 }
                 Ok(Datum::Bool(unlocked))
             }
-            AdvisoryOperation::UnlockAll => {
+            AdvisoryLockOperation::UnlockAll => {
                 locks.unlock_all().await;
-                Ok(void())
+                Ok(void_datum())
             }
         }
     }
@@ -326,7 +332,7 @@ fn setting_flags(settings: &Settings, name: &str) -> SqlResult<Datum> {
     if settings.show(name).is_err() {
         return Ok(Datum::Null);
     }
-    let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
+    let flags = super::settings::descriptions::guc_flags_of(name).map(str::to_owned);
     let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
     catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
 }
@@ -344,8 +350,8 @@ async fn blocking_pids(gateway: &Gateway, format: &FormatSettings, pid: &Datum) 
 fn sleep_duration(gateway: &Gateway, arguments: &[Datum]) -> Duration {
     let micros = match &arguments[0] {
         Datum::Float8(seconds) => {
-            let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
-            return wait.min(MAX_WAIT);
+            let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_SLEEP_DURATION);
+            return wait.min(MAX_SLEEP_DURATION);
         }
         Datum::TimestampTz(until) => until.saturating_sub(gateway.now_us() as i64),
         Datum::Other(bytes) => {
@@ -358,5 +364,5 @@ fn sleep_duration(gateway: &Gateway, arguments: &[Datum]) -> Duration {
         }
         _ => 0,
     };
-    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
+    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_SLEEP_DURATION)
 }

@@ -15,7 +15,7 @@ use replication::{
 
 use crate::session::{SessionView, TransactionAccess, transaction::RoutineState};
 
-/// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
+/// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_ORIGIN_FUNCTION_OID`].
 const ORIGIN_FUNCTION_NAMES: [&str; 11] = [
     "create",
     "drop",
@@ -29,7 +29,7 @@ const ORIGIN_FUNCTION_NAMES: [&str; 11] = [
     "advance",
     "progress",
 ];
-const FIRST_OID: u32 = 6003;
+const FIRST_ORIGIN_FUNCTION_OID: u32 = 6003;
 /// The `pg_proc.oid` of `pg_show_replication_origin_status`.
 const SHOW_ORIGIN_STATUS_OID: u32 = 6014;
 
@@ -51,13 +51,13 @@ fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { Datum::Other(lsn.to_be_bytes().to_vec().into()) }
 }
 
-fn wrong_origin_state(message: &str) -> SqlError {
+fn origin_state_error(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 impl RoutineState {
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
-        self.origin.as_deref_mut().ok_or_else(|| wrong_origin_state("no replication origin is configured"))
+        self.origin.as_deref_mut().ok_or_else(|| origin_state_error("no replication origin is configured"))
     }
 }
 
@@ -77,20 +77,23 @@ impl TransactionAccess<'_> {
 }
 
 /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
-pub(crate) async fn origin_status_reader(access: &mut TransactionAccess<'_>) -> SqlResult<Txn> {
+pub(crate) async fn origin_status_txn(access: &mut TransactionAccess<'_>) -> SqlResult<Txn> {
     check_origin_status_privilege(&access.snapshot())?;
     access.txn().await
 }
 
 /// Evaluates the function `pg_replication_origin_<operation>`, none of whose arguments is NULL.
-pub(crate) async fn origin_function(
+pub(crate) async fn eval_origin_function(
     access: &mut TransactionAccess<'_>,
     operation: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    let oid = (FIRST_OID..).zip(ORIGIN_FUNCTION_NAMES).find(|(_, name)| *name == operation).map(|(oid, _)| oid);
+    let oid = (FIRST_ORIGIN_FUNCTION_OID..)
+        .zip(ORIGIN_FUNCTION_NAMES)
+        .find(|(_, name)| *name == operation)
+        .map(|(oid, _)| oid);
     let oid = oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{operation}")))?;
-    check_execute(&access.snapshot(), oid)?;
+    check_execute_privilege(&access.snapshot(), oid)?;
 
     let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
     let client = access.gateway.client().clone();
@@ -105,7 +108,7 @@ pub(crate) async fn origin_function(
         "session_setup" if arguments.get(1).and_then(Datum::as_i64).is_some_and(|pid| pid != 0) => {
             return Err(SqlError::unsupported("a replication origin that two sessions share"));
         }
-        "session_setup" => set_up_origin(access, name).await?,
+        "session_setup" => set_up_session_origin(access, name).await?,
         "session_reset" => {
             let origin = access.transaction.routines.session_origin()?.origin.clone();
             access.transaction.routines.origin = None;
@@ -179,12 +182,12 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
 }
 
 /// Implements `pg_replication_origin_session_setup`: makes this session the only holder of the origin `name`.
-async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
+async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
     let origin = find_origin(access, name).await?;
     let client = access.gateway.client().clone();
     let holder = access.view().origin_holder();
     if access.transaction.routines.origin.is_some() {
-        return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
+        return Err(origin_state_error("cannot setup replication origin when one is already setup"));
     }
 
     origin.check_timeline(&client).await?;
@@ -215,11 +218,11 @@ pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlRes
 }
 
 /// Fails with 42501 unless the user may call the built-in function with this oid.
-pub(crate) fn check_execute(catalog: &CatalogSnapshot, function: u32) -> SqlResult<()> {
+pub(crate) fn check_execute_privilege(catalog: &CatalogSnapshot, function: u32) -> SqlResult<()> {
     catalog.securable(function).map_or(Ok(()), |securable| catalog.check(&securable, acl::EXECUTE))
 }
 
 /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
 pub(crate) fn check_origin_status_privilege(catalog: &CatalogSnapshot) -> SqlResult<()> {
-    check_execute(catalog, SHOW_ORIGIN_STATUS_OID)
+    check_execute_privilege(catalog, SHOW_ORIGIN_STATUS_OID)
 }

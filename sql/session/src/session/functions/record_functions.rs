@@ -13,15 +13,16 @@ use system::{
     objects::pg_publication,
 };
 
-use super::{large_objects::current_large_objects, origins::origin_status_reader};
+use super::{large_objects::current_large_objects, origins::origin_status_txn};
 use crate::session::{
     TransactionAccess,
     host::SessionHost,
-    utility::event_triggers::executed_commands,
-    walsender::control_data::{control_checkpoint, control_system},
+    utility::event_triggers::executed_command_rows,
+    walsender::control_data::{pg_control_checkpoint, pg_control_system},
 };
 
-/// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, or if the user may not read it.
+/// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, or if the user may not read
+/// it.
 async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> SqlResult<Vec<Value>> {
     let snapshot = access.snapshot();
     let sequence = oid.and_then(pg::oids::id_of).and_then(|id| snapshot.sequence(id));
@@ -38,7 +39,7 @@ async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> 
 
 /// Checks the schema, the relation and the optional column whose statistics a call would restore. Fails with 3F000,
 /// 42P01 or 42703 if one is missing, with 42809 for a sequence, and with 0A000 for a system column.
-fn check_statistics_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> SqlResult<()> {
+fn check_restore_stats_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> SqlResult<()> {
     const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
     let [Value::Text(schema), Value::Text(name), column] = arguments else { return Ok(()) };
     let schema = schema.as_str();
@@ -77,10 +78,12 @@ impl SessionHost<'_> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             // Slot functions see other sessions' state, so later statements need a new snapshot. No rollback undoes
             // them, so the statement must not be retried.
-            crate::session::host::nested_reads::note_observation();
+            crate::session::host::nested_reads::note_external_observation();
             self.session.borrow_mut().transaction.note_irreversible_effect();
             let mut session = self.session.borrow_mut();
-            return self.guard.block_on(Box::pin(session.transaction().slot_access().slot_records(name, arguments)))?;
+            return self
+                .statement_guard
+                .block_on(Box::pin(session.transaction().slot_access().eval_record_function(name, arguments)))?;
         }
 
         let catalog = self.introspection_catalog();
@@ -93,7 +96,7 @@ impl SessionHost<'_> {
         match name {
             "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
             "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
-            pg::statistics::CHECK_TARGET => check_statistics_target(&catalog, arguments).map(|()| Rows::new()),
+            pg::statistics::CHECK_TARGET => check_restore_stats_target(&catalog, arguments).map(|()| Rows::new()),
             "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
@@ -111,26 +114,29 @@ impl SessionHost<'_> {
                 )
             }
             "pg_get_sequence_data" => {
-                crate::session::host::nested_reads::note_observation();
+                crate::session::host::nested_reads::note_external_observation();
                 let mut session = self.session.borrow_mut();
                 let oid = arguments.first().and_then(Value::as_oid);
-                Ok(vec![self.guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
+                Ok(vec![self.statement_guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
             }
             "pg_show_replication_origin_status" => {
                 let mut session = self.session.borrow_mut();
-                let txn = self.guard.block_on(Box::pin(origin_status_reader(&mut session.transaction())))??;
-                Ok(self.guard.block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??.into_rows())
+                let txn = self.statement_guard.block_on(Box::pin(origin_status_txn(&mut session.transaction())))??;
+                Ok(self
+                    .statement_guard
+                    .block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??
+                    .into_rows())
             }
-            "pg_control_system" => Ok(control_system(&self.session.borrow().view())),
+            "pg_control_system" => Ok(pg_control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
-                crate::session::host::nested_reads::note_observation();
-                self.guard.block_on(Box::pin(control_checkpoint(&self.session.borrow().view())))?
+                crate::session::host::nested_reads::note_external_observation();
+                self.statement_guard.block_on(Box::pin(pg_control_checkpoint(&self.session.borrow().view())))?
             }
-            "pg_event_trigger_ddl_commands" => executed_commands(&self.session.borrow().view(), name),
-            "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_objects(name),
+            "pg_event_trigger_ddl_commands" => executed_command_rows(&self.session.borrow().view(), name),
+            "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_object_rows(name),
             _ if name.starts_with("pg_logical_slot_") => {
                 self.session.borrow_mut().transaction.note_irreversible_effect();
-                self.slot_changes(name, arguments)
+                self.read_slot_changes(name, arguments)
             }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),
         }
@@ -140,7 +146,8 @@ impl SessionHost<'_> {
         if address.class != PG_LARGEOBJECT {
             return Ok(false);
         }
-        let objects = self.guard.block_on(current_large_objects(&mut self.session.borrow_mut().transaction()))??;
-        Ok(self.guard.block_on(objects.metadata(address.oid))??.is_none())
+        let objects =
+            self.statement_guard.block_on(current_large_objects(&mut self.session.borrow_mut().transaction()))??;
+        Ok(self.statement_guard.block_on(objects.metadata(address.oid))??.is_none())
     }
 }

@@ -20,7 +20,7 @@ use system::reader::PAGE_BYTES;
 /// Maximum number of key ranges whose size is requested from the stores at the same time.
 const MAX_PARALLEL_SIZE_REQUESTS: usize = 8;
 /// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
-const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
+const BUILTIN_TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
 fn matches_name_or_oid(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
     match name_or_oid {
@@ -38,13 +38,17 @@ fn fail_if_unknown_name(name_or_oid: &Datum, kind: &str, state: SqlState) -> Sql
     }
 }
 
-fn table_ranges(table: &Table) -> Vec<KeyRange> {
+fn table_key_ranges(table: &Table) -> Vec<KeyRange> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     indexes.chain([table.rows()]).collect()
 }
 
 /// Returns the key ranges that the size function `function` measures for a relation; `None` for an unknown oid.
-fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum]) -> SqlResult<Option<Vec<KeyRange>>> {
+fn relation_key_ranges(
+    catalog: &CatalogSnapshot,
+    function: &str,
+    arguments: &[Datum],
+) -> SqlResult<Option<Vec<KeyRange>>> {
     let oid = arguments[0].as_i64().unwrap_or(0) as u32;
     let fork = if let Some(Datum::Text(fork)) = arguments.get(1) { fork.as_str() } else { "main" };
     if !["main", "fsm", "vm", "init"].contains(&fork) {
@@ -88,7 +92,7 @@ fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
 }
 
 /// Returns the key ranges of all tables of a database; `None` for an unknown oid. Fails with 42501 without CONNECT.
-fn database_ranges(
+fn database_key_ranges(
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,
     name_or_oid: &Datum,
@@ -103,12 +107,12 @@ fn database_ranges(
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
         catalog.check(&Securable::database(&database), acl::CONNECT)?;
     }
-    Ok(Some(leased.of(database.id).tables().flat_map(table_ranges).collect()))
+    Ok(Some(leased.of(database.id).tables().flat_map(table_key_ranges).collect()))
 }
 
-fn tablespace_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-    match TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
-        Some(0) => Ok(Some(leased.current().tables().flat_map(table_ranges).collect())),
+fn tablespace_key_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+    match BUILTIN_TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
+        Some(0) => Ok(Some(leased.current().tables().flat_map(table_key_ranges).collect())),
         Some(_) => Ok(Some(Vec::new())),
         None => fail_if_unknown_name(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
     }
@@ -123,9 +127,9 @@ pub(crate) async fn eval_size_function(
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
     let ranges = match function {
-        "pg_database_size" => database_ranges(catalog, leased, &arguments[0])?,
-        "pg_tablespace_size" => tablespace_ranges(leased, &arguments[0])?,
-        _ => relation_ranges(catalog, function, arguments)?,
+        "pg_database_size" => database_key_ranges(catalog, leased, &arguments[0])?,
+        "pg_tablespace_size" => tablespace_key_ranges(leased, &arguments[0])?,
+        _ => relation_key_ranges(catalog, function, arguments)?,
     };
     let Some(ranges) = ranges else { return Ok(Datum::Null) };
 

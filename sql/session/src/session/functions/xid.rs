@@ -19,9 +19,9 @@ use gateway::{
 use crate::session::TransactionAccess;
 
 /// The oid of the type `pg_snapshot`.
-pub(crate) const PG_SNAPSHOT: u32 = 5038;
+pub(crate) const PG_SNAPSHOT_OID: u32 = 5038;
 /// The oid of the type `txid_snapshot`.
-pub(crate) const TXID_SNAPSHOT: u32 = 2970;
+pub(crate) const TXID_SNAPSHOT_OID: u32 = 2970;
 
 /// The placeholder that other sessions see while a transaction is still fetching its id from PD.
 const PENDING_XID: u64 = u64::MAX;
@@ -55,7 +55,7 @@ pub(crate) async fn current_xid(access: &mut TransactionAccess<'_>) -> SqlResult
 }
 
 /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
-pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u32) -> SqlResult<Datum> {
+pub(crate) async fn current_xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u32) -> SqlResult<Datum> {
     access.txn().await?;
     // Under READ COMMITTED the transaction has no fixed snapshot, so each call computes a new list. Otherwise the first
     // list is kept for the whole transaction.
@@ -134,7 +134,7 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
 }
 
 /// Remembers how the transaction with this id has ended.
-pub(crate) fn record_outcome(gateway: &Gateway, xid: u64, committed: bool) {
+pub(crate) fn record_xid_status(gateway: &Gateway, xid: u64, committed: bool) {
     let mut outcomes = gateway.backends().outcomes.lock();
     if outcomes.len() == MAX_CACHED_XID_STATUSES {
         outcomes.pop_front();

@@ -13,13 +13,13 @@ use catalog::types::values::to_epoch;
 
 /// The wall clock for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(crate) struct StatementClock {
-    wall: Arc<dyn kv::Clock>,
+    wall_clock: Arc<dyn kv::Clock>,
     statement_start: AtomicI64,
 }
 
 impl StatementClock {
     pub(crate) fn new(wall: Arc<dyn kv::Clock>) -> Self {
-        StatementClock { wall, statement_start: AtomicI64::new(i64::MIN) }
+        StatementClock { wall_clock: wall, statement_start: AtomicI64::new(i64::MIN) }
     }
 }
 
@@ -31,8 +31,8 @@ impl fmt::Debug for StatementClock {
 
 impl pg::session_snapshot::SessionClock for StatementClock {
     fn now(&self) -> i64 {
-        super::nested_reads::note_observation();
-        to_epoch(self.wall.wall_us() as i64)
+        super::nested_reads::note_external_observation();
+        to_epoch(self.wall_clock.wall_us() as i64)
     }
 
     fn statement_start(&self) -> i64 {

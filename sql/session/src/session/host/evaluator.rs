@@ -36,8 +36,8 @@ impl<'a> SessionEvaluator<'a> {
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.
-    pub(crate) fn before_scan(&self, table: u32) -> SqlResult<()> {
-        self.session.lock().fire_rewrites_before_scan(table)
+    pub(crate) fn fire_events_before_scan(&self, table: u32) -> SqlResult<()> {
+        self.session.lock().fire_rewrite_events_before_scan(table)
     }
 }
 
@@ -46,12 +46,13 @@ impl Evaluator for SessionEvaluator<'_> {
         let mut session = self.session.lock();
         let schema_changes = session.name_resolution.schema_changes;
 
-        let depth = self.run_as_role.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
+        let depth =
+            self.run_as_role.map(|owner| session.settings_editor().enter_security_restricted(owner)).transpose()?;
         let value = session.with_runtime(expression.catalog(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
         if let Some(depth) = depth {
-            session.settings.leave_frames(depth);
+            session.settings.leave_function_frames(depth);
         }
         let value = value?;
 

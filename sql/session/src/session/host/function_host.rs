@@ -16,7 +16,7 @@ use catalog::{
 use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
 use system::functions;
 
-use super::{SessionHost, nested_reads::note_observation};
+use super::{SessionHost, nested_reads::note_external_observation};
 use crate::session::Session;
 
 /// The state that a `SessionHost` keeps across the function calls of a statement.
@@ -24,19 +24,19 @@ use crate::session::Session;
 pub struct HostState {
     /// The cached catalog snapshot that running functions use. It is refreshed only after a function calls back into
     /// the session (for example to run a statement), not when other sessions change the schema.
-    catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
+    cached_catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
     /// Whether a function has called back into the session, for example to run a statement. If so, the settings
     /// captured at the start of the outer statement may be out of date.
     has_reentered_session: Cell<bool>,
-    /// The sequences that `nextval` in a writing query has looked up, checked and locked under `catalog`.
-    sequences: RefCell<Vec<Sequence>>,
+    /// The sequences that `nextval` in a writing query has looked up, checked and locked under `cached_catalog`.
+    locked_sequences: RefCell<Vec<Sequence>>,
 }
 
 impl SessionHost<'_> {
     /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
     /// session, for example to run a statement.
     pub(crate) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(self.call_state.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
+        Arc::clone(self.call_state.cached_catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
     /// Returns the catalog that built-in functions describe, which a `table_rewrite` trigger sees changed.
@@ -54,20 +54,20 @@ impl SessionHost<'_> {
         // `work` may have effects that a speculative run cannot undo. It may also learn of other sessions' commits, so
         // reads before and after it must not share a snapshot.
         self.forbid_speculation()?;
-        note_observation();
-        let result = self.with_session_read(work);
-        note_observation();
+        note_external_observation();
+        let result = self.with_session_for_read(work);
+        note_external_observation();
         result
     }
 
     /// Like [`Self::with_session`], for work that only reads tables or settings. It notes no observation, so the reads
     /// before and after it may share a snapshot.
-    pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+    pub(crate) fn with_session_for_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
 
         // Work that came through `with_session` may have changed the schema, the user or the settings.
-        self.call_state.catalog.take();
-        self.call_state.sequences.take();
+        self.call_state.cached_catalog.take();
+        self.call_state.locked_sequences.take();
         self.call_state.has_reentered_session.set(true);
 
         // The calling function can catch the error, so it must not have row values that the user may not read.
@@ -85,8 +85,13 @@ impl SessionHost<'_> {
     }
 
     /// Resolves a sequence, and checks the user's privileges for `sequence_use`.
-    fn usable_sequence(&self, schema: &str, name: &str, sequence_use: SequenceUse<'_>) -> pg::Result<Sequence> {
-        note_observation();
+    fn resolve_permitted_sequence(
+        &self,
+        schema: &str,
+        name: &str,
+        sequence_use: SequenceUse<'_>,
+    ) -> pg::Result<Sequence> {
+        note_external_observation();
         let catalog = self.function_catalog();
         let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
         catalog.check_sequence(sequence, sequence_use).map_err(outside)?;
@@ -160,13 +165,13 @@ impl pg::Host for SessionHost<'_> {
         // `definer` is the oid of a SECURITY DEFINER function, which runs as its owner.
         let function = definer.map(|oid| catalog.securable(oid).ok_or_else(dropped_error)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);
-        self.with_session(|session| session.settings_editor().enter_frame(settings, user).map(drop))
+        self.with_session(|session| session.settings_editor().enter_function_frame(settings, user).map(drop))
     }
 
     fn leave_function(&self) -> pg::Result<()> {
         self.with_session(|session| {
             let depth = session.settings.frame_depth().saturating_sub(1);
-            session.settings.leave_frames(depth);
+            session.settings.leave_function_frames(depth);
             Ok(())
         })
     }
@@ -184,13 +189,13 @@ impl pg::Host for SessionHost<'_> {
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         // A sequence that this query has already checked and locked needs only a reserved value.
-        let mut checked_sequences = self.call_state.sequences.borrow_mut();
+        let mut checked_sequences = self.call_state.locked_sequences.borrow_mut();
         if let Some(index) =
             checked_sequences.iter().position(|checked| checked.name == sequence && checked.schema == schema)
         {
             let mut session = self.session.borrow_mut();
             if let Some(value) = session.backend.sequences.next_reserved(&checked_sequences[index]) {
-                note_observation();
+                note_external_observation();
                 session.transaction.nextval_calls += 1;
                 return Ok(value);
             }
@@ -200,15 +205,18 @@ impl pg::Host for SessionHost<'_> {
         // The sequence of an identity column needs no privilege if the query writes that column's table.
         let write_locks =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
-        let sequence =
-            self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(write_locks.map(|(id, _)| *id))))?;
+        let sequence = self.resolve_permitted_sequence(
+            schema,
+            sequence,
+            SequenceUse::Next(&Vec::from_iter(write_locks.map(|(id, _)| *id))),
+        )?;
 
         let mut session = self.session.borrow_mut();
         // A call count of 0 disables the prefetching of sequence values. Use that outside of a query, because only the
         // end of a query gives unused values back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
-        let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
+        let value = self.statement_guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
         if value.is_ok() && self.scope.query.is_some_and(|query| query.writes) {
             checked_sequences.push(sequence);
         }
@@ -217,7 +225,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
         let sequence = match sequence {
-            Some((schema, name)) => self.usable_sequence(schema, name, SequenceUse::Current)?,
+            Some((schema, name)) => self.resolve_permitted_sequence(schema, name, SequenceUse::Current)?,
             None => {
                 let session = self.session.borrow();
                 let catalog = session.snapshot();
@@ -233,18 +241,18 @@ impl pg::Host for SessionHost<'_> {
         // No rollback undoes `setval`, so the statement may neither run speculatively nor be retried.
         self.forbid_speculation()?;
         self.session.borrow_mut().transaction.note_irreversible_effect();
-        let sequence = self.usable_sequence(schema, sequence, SequenceUse::Set)?;
+        let sequence = self.resolve_permitted_sequence(schema, sequence, SequenceUse::Set)?;
         let session = self.session.borrow();
-        let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
+        let value = self.statement_guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
         value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
     fn interrupted(&self) -> pg::Result<()> {
-        self.guard.check(0).map_err(outside)
+        self.statement_guard.check(0).map_err(outside)
     }
 
     fn reserve(&self, bytes: usize) -> pg::Result<()> {
-        self.guard.check(bytes).map_err(outside)
+        self.statement_guard.check(bytes).map_err(outside)
     }
 
     fn notice(&self, notice: pg::Error) {
@@ -279,7 +287,7 @@ impl pg::Host for SessionHost<'_> {
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], return_type: u32) -> pg::Result<Value> {
         if name == pg::CURRENT_OF {
             self.forbid_speculation()?;
-            return self.current_of(arguments).map_err(outside);
+            return self.eval_current_of(arguments).map_err(outside);
         }
 
         let datum = |(value, oid): (&Value, &u32)| match value {
@@ -290,10 +298,10 @@ impl pg::Host for SessionHost<'_> {
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
 
         // Functions that need only the catalog come first. The others run in the session.
-        let call = |session: &mut Session| self.guard.block_on(session.call_function(name, &arguments))?;
+        let call = |session: &mut Session| self.statement_guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
-            None if name == "current_setting" => self.with_session_read(call)?,
+            None if name == "current_setting" => self.with_session_for_read(call)?,
             None => self.with_session(call)?,
         };
 

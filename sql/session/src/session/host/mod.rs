@@ -18,7 +18,7 @@ use planner::plan::{SystemRelation, SystemScan};
 use system::cluster::subscriptions;
 use table::reader::Reader;
 
-use self::nested_reads::{NestedReads, is_read_only_query, note_observation};
+use self::nested_reads::{NestedReads, is_read_only_query, note_external_observation};
 use super::Session;
 use crate::session::functions::origins;
 
@@ -26,11 +26,11 @@ use crate::session::functions::origins;
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
 pub struct SessionHost<'a> {
     pub(super) session: RefCell<&'a mut Session>,
-    pub(super) guard: StatementGuard,
+    pub(super) statement_guard: StatementGuard,
     pub(super) scope: HostScope<'a>,
     call_state: function_host::HostState,
-    inserts: write_host::NestedInserts,
-    reads: NestedReads,
+    nested_inserts: write_host::NestedInserts,
+    nested_reads: NestedReads,
 }
 
 /// The context in which expressions are evaluated. The default value means that no query is running.
@@ -77,14 +77,14 @@ impl Session {
 
         let host = SessionHost {
             session: RefCell::new(self),
-            guard,
+            statement_guard: guard,
             scope,
             call_state: Default::default(),
-            inserts: Default::default(),
-            reads: Default::default(),
+            nested_inserts: Default::default(),
+            nested_reads: Default::default(),
         };
         let result = work(&host, &Runtime::new(&session_snapshot, catalog, &host));
-        let result = match (result, host.run_postponed_checks()) {
+        let result = match (result, host.run_postponed_unique_checks()) {
             // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
             // an error from `work`, because the INSERT ran first.
             (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
@@ -95,7 +95,7 @@ impl Session {
 
         drop(host);
         // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
-        self.settings.leave_frames(depth);
+        self.settings.leave_function_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
     }
@@ -106,21 +106,22 @@ impl Backend for SessionHost<'_> {
         // A write may wait for a lock and so learn of other sessions' commits. Later reads of its functions then need a
         // new snapshot.
         if !self.scope.query.is_some_and(is_read_only_query) {
-            note_observation();
+            note_external_observation();
         }
-        self.guard.block_on(future)
+        self.statement_guard.block_on(future)
     }
 
     fn check_interrupts(&self) -> SqlResult<()> {
-        self.guard.check(0)
+        self.statement_guard.check(0)
     }
 
     fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
         // System tables show other sessions' state, so later reads of the statement's functions need a new snapshot.
-        note_observation();
+        note_external_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
-            && let Some(rows) = tables::session_table(name, &session.view(), &session.statements, &session.portals)?
+            && let Some(rows) =
+                tables::session_system_view(name, &session.view(), &session.statements, &session.portals)?
         {
             return Ok(Arc::new(rows));
         }
@@ -140,14 +141,17 @@ impl Backend for SessionHost<'_> {
         if let SystemRelation::Table { name, .. } = &scan.relation {
             if name == "pg_shdepend" {
                 let databases = catalogs(snapshot.databases().collect());
-                return self.guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
+                return self.statement_guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
             }
             if name == "pg_replication_origin_status" {
                 origins::check_origin_status_privilege(&session.snapshot())?;
             }
             if subscriptions::NAMES.contains(&name.as_str()) {
                 let databases = catalogs(replication::subscription::databases(&session.catalog.current()));
-                return self.guard.block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?.map(Arc::new);
+                return self
+                    .statement_guard
+                    .block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?
+                    .map(Arc::new);
             }
         }
 
@@ -155,7 +159,7 @@ impl Backend for SessionHost<'_> {
         let shows_flaredb_schema = session.settings.shows_flaredb_schema(is_direct);
         let sequences = &session.backend.sequences;
         let rows = system::reader::of_scan(scan, shows_flaredb_schema, &snapshot, &session_snapshot, sequences, txn);
-        self.guard.block_on(Box::pin(rows))?
+        self.statement_guard.block_on(Box::pin(rows))?
     }
 
     fn distribution(&self) -> planner::plan::ColumnarMode {
@@ -170,6 +174,6 @@ impl Backend for SessionHost<'_> {
     }
 
     fn elapsed(&self) -> Duration {
-        self.guard.clock.now().0
+        self.statement_guard.clock.now().0
     }
 }

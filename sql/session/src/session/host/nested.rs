@@ -17,28 +17,28 @@ use table::spill::{RecordCursor, RowStore};
 
 use super::{
     SessionHost,
-    nested_reads::{is_read_only_query, note_observation},
+    nested_reads::{is_read_only_query, note_external_observation},
 };
 use crate::{
     plan::StatementPlan,
     session::{
         Session,
         query::{QueryOptions, RunningQuery},
-        transaction::savepoint::block_savepoint_name,
+        transaction::savepoint::exception_block_savepoint_name,
     },
 };
 
 /// What the session keeps for a statement of a function.
-struct NestedPlans {
+struct NestedStatementPlans {
     query: Arc<CachedQuery>,
     /// The plan of the portal that was last opened for the statement.
     portal_plan: Cell<Option<Arc<StatementPlan>>>,
 }
 
 /// The values of a set-returning function, and the position of the next one to read.
-struct SpilledValues(RowStore, RecordCursor);
+struct SpilledSetResult(RowStore, RecordCursor);
 
-impl ValueStore for SpilledValues {
+impl ValueStore for SpilledSetResult {
     fn push(&mut self, value: &Value) -> pg::Result<()> {
         self.0.push([value]).map_err(outside)
     }
@@ -67,12 +67,12 @@ impl SessionHost<'_> {
     }
 
     /// Returns what the session keeps for a function's statement, and creates it at the first use.
-    fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedPlans> {
+    fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedStatementPlans> {
         if nested.plans.get().is_none() {
             let query =
                 CachedQuery::new(nested.statement.clone(), self.current_statement_text(), &self.function_catalog())
                     .map_err(outside)?;
-            let plans = NestedPlans { query, portal_plan: Cell::default() };
+            let plans = NestedStatementPlans { query, portal_plan: Cell::default() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
 
@@ -84,13 +84,13 @@ impl SessionHost<'_> {
     }
 
     /// Returns the options for a query that a function runs. `scope` determines which snapshot the query reads.
-    fn nested_options(
+    fn nested_query_options(
         &self,
         session: &mut Session,
         statement: &NestedStatement,
         scope: &CallScope,
     ) -> SqlResult<QueryOptions> {
-        let reader = self.nested_reader(session, self.cached_query(statement)?, scope)?;
+        let reader = self.reader_for_nested_query(session, self.cached_query(statement)?, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
         Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, ..QueryOptions::default() })
     }
@@ -106,18 +106,18 @@ impl SessionHost<'_> {
         self.forbid_speculation()?;
         let observe = || {
             if !is_read_only_query(query) {
-                note_observation();
+                note_external_observation();
             }
         };
 
         observe();
-        let result = self.with_session_read(work);
+        let result = self.with_session_for_read(work);
         observe();
         result
     }
 
     /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
-    fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
+    fn next_stored_cursor_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
         self.forbid_speculation()?;
         self.session.borrow_mut().note_portal_use(name);
         self.session.borrow_mut().portals.next_stored_row(name, row).map_err(outside)
@@ -149,7 +149,7 @@ impl StatementHost for SessionHost<'_> {
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        self.with_session_for_query(query, |session| session.transaction().lock_query(query))
+        self.with_session_for_query(query, |session| session.transaction().lock_query_tables(query))
     }
 
     fn execute(
@@ -167,17 +167,17 @@ impl StatementHost for SessionHost<'_> {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
             // checks of earlier INSERTs first.
             if self.scope.may_commit && calls_procedure(query.statement()) {
-                self.run_postponed_checks()?;
+                self.run_postponed_unique_checks()?;
             }
 
             let options = QueryOptions {
                 demand,
                 may_commit: self.scope.may_commit,
-                ..self.nested_options(session, statement, scope)?
+                ..self.nested_query_options(session, statement, scope)?
             };
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
             // After many INSERTs, their uniqueness checks are collected and run as one batch.
-            running.executor.state.writes.may_carry_keys = self.may_postpone_checks(query);
+            running.executor.state.writes.may_carry_keys = self.may_postpone_unique_checks(query);
             running.fetch_rows(session, |executor, _| {
                 sink(executor.row().cloned().collect())?;
                 rows += 1;
@@ -185,7 +185,7 @@ impl StatementHost for SessionHost<'_> {
             })?;
 
             let count = running.finish(session)?;
-            self.postpone_key_checks(&mut running.executor.state.writes).map(|()| count)
+            self.postpone_unique_checks(&mut running.executor.state.writes).map(|()| count)
         })
     }
 
@@ -199,7 +199,7 @@ impl StatementHost for SessionHost<'_> {
         // A query that locks rows must fetch them one at a time, so that it locks none that the caller never reads.
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
         self.with_session_for_query(query, |session| {
-            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
+            let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
             let running = session.start_query(query, parameters.to_vec(), options)?;
             // The query is resumed later, but must see the tables as they are now.
             if !query.locks.is_empty() {
@@ -227,24 +227,26 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn explain(&self, text: &str) -> pg::Result<Vec<String>> {
-        self.with_session(|_| self.run_postponed_checks())?;
-        self.with_session(|session| self.guard.block_on(Box::pin(session.explain_nested(text)))?)
+        self.with_session(|_| self.run_postponed_unique_checks())?;
+        self.with_session(|session| self.statement_guard.block_on(Box::pin(session.explain_in_function(text)))?)
     }
 
     fn utility(&self, text: &str) -> pg::Result<u64> {
-        self.with_session(|_| self.run_postponed_checks())?;
+        self.with_session(|_| self.run_postponed_unique_checks())?;
         self.with_session(|session| {
-            self.guard.block_on(Box::pin(session.run_nested_utility(text)))?.map_err(|error| error.in_query(text))
+            self.statement_guard
+                .block_on(Box::pin(session.run_nested_utility(text)))?
+                .map_err(|error| error.in_query(text))
         })
     }
 
     fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
-        let prepared = self.with_session(|session| session.preparer().prepared_statement(name))?;
+        let prepared = self.with_session(|session| session.preparer().lookup_and_revalidate(name))?;
         Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
     }
 
     fn new_store(&self) -> Box<dyn ValueStore> {
-        Box::new(SpilledValues(
+        Box::new(SpilledSetResult(
             RowStore::new(&self.session.borrow().transaction.cumulative.spill),
             RecordCursor::default(),
         ))
@@ -252,18 +254,18 @@ impl StatementHost for SessionHost<'_> {
 
     fn begin_subtransaction(&self) -> pg::Result<usize> {
         // The block could catch the error of an earlier INSERT, so run the postponed checks before it begins.
-        self.with_session(|_| self.run_postponed_checks())?;
-        self.inserts.subtransactions.update(|open| open + 1);
-        self.with_session(|session| self.guard.block_on(session.begin_subtransaction())?)
+        self.with_session(|_| self.run_postponed_unique_checks())?;
+        self.nested_inserts.subtransactions.update(|open| open + 1);
+        self.with_session(|session| self.statement_guard.block_on(session.begin_subtransaction())?)
     }
 
     fn end_subtransaction(&self, mark: usize, keep: bool) -> pg::Result<()> {
-        self.inserts.subtransactions.update(|open| open.saturating_sub(1));
+        self.nested_inserts.subtransactions.update(|open| open.saturating_sub(1));
         self.with_session(|session| {
             if !keep {
-                self.guard.block_on(Box::pin(session.undo_subtransaction(mark)))??;
+                self.statement_guard.block_on(Box::pin(session.roll_back_subtransaction(mark)))??;
             }
-            session.release_savepoint(&block_savepoint_name(mark))
+            session.release_savepoint(&exception_block_savepoint_name(mark))
         })
     }
 
@@ -272,10 +274,10 @@ impl StatementHost for SessionHost<'_> {
             return Err(invalid_termination());
         }
         self.with_session(|session| {
-            self.run_postponed_checks()?;
-            thread::block_on(Box::pin(session.end_in_procedure(commit, chain)))??;
+            self.run_postponed_unique_checks()?;
+            thread::block_on(Box::pin(session.end_procedure_transaction(commit, chain)))??;
             // The next transaction needs a valid lease on the catalog.
-            self.guard.block_on(session.catalog.held())?.map(drop)
+            self.statement_guard.block_on(session.catalog.held())?.map(drop)
         })
     }
 
@@ -292,20 +294,20 @@ impl StatementHost for SessionHost<'_> {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> pg::Result<()> {
-        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        let NestedStatementPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
             // A cursor that locks rows locks only those that are fetched.
             let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
-            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
+            let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll, portal_plan)
         })
     }
 
     fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
-        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        let NestedStatementPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
-            let options = self.nested_options(session, statement, scope)?;
+            let options = self.nested_query_options(session, statement, scope)?;
             let running = session.start_query(query, parameters.to_vec(), options)?;
             let name = session.portals.new_cursor_name(&mut session.transaction.routines.unnamed_cursors);
 
@@ -319,7 +321,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn setting_spelling(&self, name: &str) -> String {
-        self.session.borrow().settings.spelling(name)
+        self.session.borrow().settings.display_name(name)
     }
 
     fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
@@ -328,18 +330,18 @@ impl StatementHost for SessionHost<'_> {
 
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
         let mut values = Vec::new();
-        if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_row(name, &mut values)? {
+        if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_cursor_row(name, &mut values)? {
             return Ok(RowBatch { values, count: 1 });
         }
         self.with_session_for_cursor(name, |session| session.fetch_cursor(name, motion, keep_rows))
     }
 
     fn read_cursor(&self, name: &str, max_rows: u64, rows: &mut RowBatch) -> pg::Result<bool> {
-        if max_rows == 1 && self.next_stored_row(name, &mut rows.values)? {
+        if max_rows == 1 && self.next_stored_cursor_row(name, &mut rows.values)? {
             rows.count = 1;
             return Ok(true);
         }
-        self.with_session_for_cursor(name, |session| session.read_cursor(name, max_rows, rows))
+        self.with_session_for_cursor(name, |session| session.read_cursor_batch(name, max_rows, rows))
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {

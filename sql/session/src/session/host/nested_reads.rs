@@ -25,13 +25,13 @@ use crate::session::Session;
 const SHARED_SNAPSHOT_LIFETIME: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// The number of calls of [`note_observation`] on this session's thread.
+    /// The number of calls of [`note_external_observation`] on this session's thread.
     static OBSERVATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Records that the session may learn something about other sessions or the time: it takes a lock, draws from a
 /// sequence, or reads a clock or a system table. Later statements of its functions then get a new snapshot.
-pub(crate) fn note_observation() {
+pub(crate) fn note_external_observation() {
     OBSERVATIONS.set(OBSERVATIONS.get() + 1);
 }
 
@@ -43,10 +43,10 @@ pub(crate) fn is_read_only_query(query: &CachedQuery) -> bool {
 /// The snapshot of a function's last read, with the state of the session when it was taken.
 struct SharedSnapshot {
     reader: Reader,
-    expires: Instant,
+    expires_at: Instant,
     catalog: Arc<CatalogSnapshot>,
-    observations: u64,
-    table_locks: usize,
+    observation_count: u64,
+    table_lock_count: usize,
 }
 
 /// The snapshots that the functions of one statement have read at.
@@ -59,7 +59,7 @@ pub struct NestedReads {
 
 impl SessionHost<'_> {
     /// Returns the reader for a query of a function. `None` if the query is to take a snapshot of its own.
-    pub(crate) fn nested_reader(
+    pub(crate) fn reader_for_nested_query(
         &self,
         session: &mut Session,
         query: &CachedQuery,
@@ -68,13 +68,13 @@ impl SessionHost<'_> {
         // `within` makes the reader see the enclosing statements' writes to tables that this transaction has created.
         let reader = match scope.snapshot() {
             SnapshotChoice::Fresh if is_read_only_query(query) => {
-                Some(self.recent_reader(session)?.within(&session.transaction.fills).as_statement())
+                Some(self.shared_snapshot_reader(session)?.within(&session.transaction.fills).as_statement())
             }
             SnapshotChoice::Fresh => None,
             SnapshotChoice::Statement => self.scope.reader.cloned(),
             SnapshotChoice::Shared(shared) => {
                 if shared.get().is_none() {
-                    let reader = self.recent_reader(session)?;
+                    let reader = self.shared_snapshot_reader(session)?;
                     shared.get_or_init(|| Box::new(reader.within(&session.transaction.fills).as_statement()));
                 }
                 shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
@@ -83,31 +83,37 @@ impl SessionHost<'_> {
 
         // With a shared read barrier, this node's replicas can answer consecutive reads without a round trip each.
         Ok(reader.map(|reader| {
-            reader.sharing_barrier(&mut self.reads.shared_read_barrier.borrow_mut(), session.snapshot().version)
+            reader.sharing_barrier(&mut self.nested_reads.shared_read_barrier.borrow_mut(), session.snapshot().version)
         }))
     }
 
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
-    fn recent_reader(&self, session: &mut Session) -> SqlResult<Reader> {
-        let now = self.guard.clock.now();
+    fn shared_snapshot_reader(&self, session: &mut Session) -> SqlResult<Reader> {
+        let now = self.statement_guard.clock.now();
         let catalog = session.snapshot();
         let table_locks = session.transaction.fence.place();
 
         // The snapshot is still good if the session has since observed nothing of others, locked no table and kept its
         // catalog.
-        if let Some(shared) = &*self.reads.shared_snapshot.borrow()
-            && now < shared.expires
-            && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)
+        if let Some(shared) = &*self.nested_reads.shared_snapshot.borrow()
+            && now < shared.expires_at
+            && (shared.observation_count, shared.table_lock_count) == (OBSERVATIONS.get(), table_locks)
             && Arc::ptr_eq(&shared.catalog, &catalog)
         {
             return Ok(shared.reader.clone());
         }
 
-        let (reader, _) = self.guard.block_on(session.transaction().reader())??;
+        let (reader, _) = self.statement_guard.block_on(session.transaction().reader())??;
         let expires = now + SHARED_SNAPSHOT_LIFETIME;
         let observations = OBSERVATIONS.get();
-        let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
-        self.reads.shared_snapshot.replace(Some(Box::new(shared)));
+        let shared = SharedSnapshot {
+            reader: reader.clone(),
+            expires_at: expires,
+            catalog,
+            observation_count: observations,
+            table_lock_count: table_locks,
+        };
+        self.nested_reads.shared_snapshot.replace(Some(Box::new(shared)));
         Ok(reader)
     }
 }

@@ -23,7 +23,7 @@ use system::access::privileges;
 
 use crate::session::{
     SessionView,
-    protocol::{portal::HoldState, portals::Portals, prepared_statements::PreparedStatements},
+    protocol::{portal::CursorHoldState, portals::Portals, prepared_statements::PreparedStatements},
     settings::{
         Settings,
         descriptions::{DESCRIBED, convert_to_unit},
@@ -32,7 +32,7 @@ use crate::session::{
 
 /// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
 #[derive(Clone, Debug)]
-pub(crate) struct PreparedInfo {
+pub(crate) struct CreationInfo {
     /// The text of the PREPARE, the DECLARE or the Parse message.
     pub statement: String,
     /// The creation time, in microseconds since 1970.
@@ -59,7 +59,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
         let in_own_unit = |value: &str| text(convert_to_unit(value, description.unit));
         let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, in_own_unit);
         let is_changed = at_login.show(name).is_ok_and(|first| first != value);
-        let source = if is_changed { "session" } else { settings.start_source(name) };
+        let source = if is_changed { "session" } else { settings.login_value_source(name) };
 
         let mut row = vec![
             ("name", text(name)),
@@ -72,7 +72,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
             ("pending_restart", truth(false)),
         ];
 
-        let is_ignored = crate::session::settings::default_of_ignored(name).is_some();
+        let is_ignored = crate::session::settings::ignored_setting_default(name).is_some();
         row.extend(description.rest.iter().map(|(column, value)| match *column {
             "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
             _ => (*column, text_or_null(value)),
@@ -82,22 +82,22 @@ fn pg_settings(settings: &Settings) -> SystemTable {
     rows
 }
 
-impl PreparedInfo {
+impl CreationInfo {
     /// Describes a statement or cursor that is created now.
     pub fn new(statement: &str, by_sql: bool, gateway: &Gateway) -> Self {
-        PreparedInfo { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
+        CreationInfo { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
     }
 }
 
 /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
-pub(super) fn session_table(
+pub(super) fn session_system_view(
     name: &str,
     view: &SessionView<'_>,
     statements: &PreparedStatements,
     portals: &Portals,
 ) -> SqlResult<Option<SystemTable>> {
     let rows = match name {
-        "pg_settings" => pg_settings(&view.settings_with_modes()?),
+        "pg_settings" => pg_settings(&view.settings_with_transaction_modes()?),
         "pg_prepared_statements" => pg_prepared_statements(statements),
         "pg_hba_file_rules" => {
             pg_hba_file_rules(&login::rules_in_force(view.snapshot().roles(), view.gateway.is_trusting())?)
@@ -160,7 +160,7 @@ fn pg_cursors(portals: &Portals) -> SystemTable {
         rows.push(&[
             ("name", text(name)),
             ("statement", text(&named.statement)),
-            ("is_holdable", truth(cursor.hold != HoldState::No)),
+            ("is_holdable", truth(cursor.hold != CursorHoldState::No)),
             ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
             ("is_scrollable", truth(cursor.is_scrollable())),
             ("creation_time", Datum::TimestampTz(named.at_us as i64)),

@@ -29,13 +29,13 @@ use table::{
 use super::SessionHost;
 use crate::session::{
     TransactionAccess,
-    copy::staging::{begin_load, end_load},
+    copy::staging::{finish_bulk_load, try_begin_bulk_load},
     query::QueryOptions,
 };
 
 /// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for
 /// speed, so their errors may not name the function.
-const UNBATCHED_INSERTS: u64 = 16;
+const INSERTS_BEFORE_BATCHING: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_CACHED_FK_ACTIONS: usize = 64;
 
@@ -51,31 +51,31 @@ pub struct NestedInserts {
     /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Uniqueness checks are not postponed inside such a
     /// block, which could catch their error.
     pub subtransactions: Cell<usize>,
-    postponed_keys: RefCell<CarriedKeys>,
+    unchecked_unique_keys: RefCell<CarriedKeys>,
 }
 
 impl SessionHost<'_> {
     /// Returns whether an INSERT in a function may postpone its uniqueness checks, so that
-    /// [`SessionHost::run_postponed_checks`] runs them in one batch.
-    pub(crate) fn may_postpone_checks(&self, query: &CachedQuery) -> bool {
-        let NestedInserts { count, subtransactions, .. } = &self.inserts;
+    /// [`SessionHost::run_postponed_unique_checks`] runs them in one batch.
+    pub(crate) fn may_postpone_unique_checks(&self, query: &CachedQuery) -> bool {
+        let NestedInserts { count, subtransactions, .. } = &self.nested_inserts;
         if query.write_kind != Some(WriteKind::Insert) || subtransactions.get() > 0 {
             return false;
         }
 
         let earlier_inserts = count.replace(count.get() + 1);
-        earlier_inserts >= UNBATCHED_INSERTS
+        earlier_inserts >= INSERTS_BEFORE_BATCHING
     }
 
-    pub(crate) fn postpone_key_checks(&self, statement: &mut WriteState) -> SqlResult<()> {
-        self.inserts.postponed_keys.borrow_mut().take_from(statement, self)
+    pub(crate) fn postpone_unique_checks(&self, statement: &mut WriteState) -> SqlResult<()> {
+        self.nested_inserts.unchecked_unique_keys.borrow_mut().take_from(statement, self)
     }
 
     /// Runs the postponed uniqueness checks of INSERTs in functions. Fails with 23505 for a duplicate.
     ///
     /// Call it when the calling statement ends, and before a function can catch errors, commit or change the schema.
-    pub(crate) fn run_postponed_checks(&self) -> SqlResult<()> {
-        self.inserts.postponed_keys.borrow_mut().verify(self)
+    pub(crate) fn run_postponed_unique_checks(&self) -> SqlResult<()> {
+        self.nested_inserts.unchecked_unique_keys.borrow_mut().verify(self)
     }
 }
 
@@ -104,7 +104,7 @@ impl WriteBackend for SessionHost<'_> {
         let ids = session.gateway.row_ids();
         match ids.take() {
             Some(id) => Ok(id),
-            None => self.guard.block_on(ids.next())?,
+            None => self.statement_guard.block_on(ids.next())?,
         }
     }
 
@@ -114,11 +114,11 @@ impl WriteBackend for SessionHost<'_> {
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
         // The action reads the newest rows, so later reads of the statement's functions need a new snapshot.
-        super::nested_reads::note_observation();
+        super::nested_reads::note_external_observation();
         let mut session = self.session.borrow_mut();
         // The action runs as the owner of the child table.
         let depth = session.settings.frame_depth();
-        session.settings_editor().enter_frame(&[], Some(statement.owner))?;
+        session.settings_editor().enter_function_frame(&[], Some(statement.owner))?;
 
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
@@ -133,7 +133,7 @@ impl WriteBackend for SessionHost<'_> {
             running.finish(&mut session)?;
         }
 
-        session.settings.leave_frames(depth);
+        session.settings.leave_function_frames(depth);
         Ok(())
     }
 
@@ -147,10 +147,10 @@ impl WriteBackend for SessionHost<'_> {
         }
 
         // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
-        let depth = self.with_session(|session| session.settings_editor().enter_frame(&[], Some(role)))?;
+        let depth = self.with_session(|session| session.settings_editor().enter_function_frame(&[], Some(role)))?;
         let result = trigger();
         self.with_session(|session| {
-            session.settings.leave_frames(depth);
+            session.settings.leave_function_frames(depth);
             Ok(())
         })?;
         result
@@ -162,12 +162,16 @@ impl WriteBackend for SessionHost<'_> {
 
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<LoadWriter>> {
         let mut session = self.session.borrow_mut();
-        self.guard.block_on(Box::pin(begin_load(&mut session.transaction(), table, may_stage)))?
+        self.statement_guard.block_on(Box::pin(try_begin_bulk_load(&mut session.transaction(), table, may_stage)))?
     }
 
     fn end_load(&self, checks: &mut EventQueue) -> SqlResult<()> {
         let sql = self.scope.query.map_or("", |query| query.text());
-        self.guard.block_on(Box::pin(end_load(&mut self.session.borrow_mut().transaction(), checks, sql)))?
+        self.statement_guard.block_on(Box::pin(finish_bulk_load(
+            &mut self.session.borrow_mut().transaction(),
+            checks,
+            sql,
+        )))?
     }
 }
 
@@ -184,7 +188,7 @@ fn prepare_fk_action(
     loop {
         if let Some(cached) =
             CACHED_FK_ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
-            && access.lock_query(&cached)?
+            && access.lock_query_tables(&cached)?
         {
             return Ok(vec![cached]);
         }
@@ -202,7 +206,7 @@ fn prepare_fk_action(
             |session: &pg::SessionSnapshot| analyzer::analyze(&parsed, &catalog.shared(), &types, false, session);
 
         // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
-        if has_rules_for(action, &parsed, &catalog) {
+        if has_rules_for_fk_action(action, &parsed, &catalog) {
             let as_owner = pg::SessionSnapshot { schemas: Vec::new(), ..access.view().session_snapshot() };
             let queries = prepare_rewritten_fk_action(action, analyze(&as_owner)?, &catalog)?;
             if lock_tables_of_queries(access, &queries)? {
@@ -218,7 +222,7 @@ fn prepare_fk_action(
             actions.truncate(MAX_CACHED_FK_ACTIONS - 1);
             actions.insert(0, Arc::clone(&query));
         });
-        if access.lock_query(&query)? {
+        if access.lock_query_tables(&query)? {
             return Ok(vec![query]);
         }
     }
@@ -227,7 +231,7 @@ fn prepare_fk_action(
 /// Locks the tables of each query. Returns `false` as soon as one of them must be analysed again.
 fn lock_tables_of_queries(access: &mut TransactionAccess<'_>, queries: &[Arc<CachedQuery>]) -> SqlResult<bool> {
     for query in queries {
-        if !access.lock_query(query)? {
+        if !access.lock_query_tables(query)? {
             return Ok(false);
         }
     }
@@ -235,7 +239,11 @@ fn lock_tables_of_queries(access: &mut TransactionAccess<'_>, queries: &[Arc<Cac
 }
 
 /// Returns whether a rule rewrites the statement of a foreign key action.
-fn has_rules_for(action: &foreign::Statement, parsed: &pg::ParsedStatement, catalog: &CatalogSnapshot) -> bool {
+fn has_rules_for_fk_action(
+    action: &foreign::Statement,
+    parsed: &pg::ParsedStatement,
+    catalog: &CatalogSnapshot,
+) -> bool {
     let event = if parsed.write_kind() == Some(pg::WriteKind::Delete) { RuleEvent::Delete } else { RuleEvent::Update };
     catalog.shared().rules(pg::oids::oid_of(action.child)).iter().any(|rule| rule.event == event)
 }

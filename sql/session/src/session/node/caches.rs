@@ -1,10 +1,10 @@
 //! Frees what a gateway's caches hold of dropped databases, tables and functions.
 //!
-//! Entries that name a dropped database or table go within a fraction of a second. Otherwise a busy schema would pile up
-//! hundreds of MiB of small allocations, whose pages the allocator cannot give back while one survivor lies in each.
+//! Entries that name a dropped database or table go within a fraction of a second. Otherwise a busy schema would pile
+//! up hundreds of MiB of small allocations, whose pages the allocator cannot give back while one survivor lies in each.
 //!
-//! Not every cache knows what its entries depend on. So for a while after each catalog change, all of them also evict the
-//! entries that nobody uses. An entry that was still valid is built again at its next use.
+//! Not every cache knows what its entries depend on. So for a while after each catalog change, all of them also evict
+//! the entries that nobody uses. An entry that was still valid is built again at its next use.
 
 use std::{
     collections::BTreeSet,
@@ -15,12 +15,12 @@ use std::{
 use crate::session::node::SqlNode;
 
 /// How often the task looks for a catalog change, and evicts what it has dropped.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CATALOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of polls between two evictions of unused entries. An entry that is used every 10 s is never evicted.
 const POLLS_PER_EVICTION: u32 = 40;
 /// The number of evictions after the last catalog change. The first ends the period of the change, and the second
 /// evicts plans. The others evict the descriptors that those plans, or closing sessions, have held.
-const EVICTIONS_PER_CHANGE: u32 = 4;
+const EVICTIONS_AFTER_CATALOG_CHANGE: u32 = 4;
 
 impl SqlNode {
     /// Returns the estimated size of the plan cache, in bytes.
@@ -38,14 +38,14 @@ impl SqlNode {
 
         async move {
             for poll in (0..POLLS_PER_EVICTION).cycle() {
-                clock.sleep(POLL_INTERVAL).await;
+                clock.sleep(CATALOG_POLL_INTERVAL).await;
                 let Some(node) = node.upgrade() else { return };
 
                 let newest = node.gateway.known_catalog().version;
                 if newest != version {
                     version = newest;
-                    polls_left = EVICTIONS_PER_CHANGE * POLLS_PER_EVICTION;
-                    node.evict_dropped();
+                    polls_left = EVICTIONS_AFTER_CATALOG_CHANGE * POLLS_PER_EVICTION;
+                    node.evict_dropped_objects();
                 }
 
                 if polls_left > 0 {
@@ -59,7 +59,7 @@ impl SqlNode {
     }
 
     /// Evicts the cache entries of dropped databases and tables. Entries that hold others go first.
-    fn evict_dropped(&self) {
+    fn evict_dropped_objects(&self) {
         let catalog = self.gateway.known_catalog();
         let databases = BTreeSet::from_iter(catalog.databases().map(|database| database.id));
         let is_dropped = |database| !databases.contains(&database);

@@ -39,7 +39,7 @@ impl LocalSession {
     }
 
     /// Runs `method`, on a thread if it asks for one. The session moves into the call, and is lost if that is dropped.
-    pub(crate) async fn call<T: Send + 'static>(
+    pub(crate) async fn call_session_method<T: Send + 'static>(
         &mut self,
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
     ) -> SqlResult<T> {
@@ -94,33 +94,34 @@ impl LocalSession {
     /// Handles an Execute message; see [`Session::execute`].
     pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         let portal = portal.to_owned();
-        self.call(move |session| async move { session.execute(&portal, max_rows, last).await }.boxed()).await
+        self.call_session_method(move |session| async move { session.execute(&portal, max_rows, last).await }.boxed())
+            .await
     }
 
     /// Returns the next protocol response; see [`Session::next`].
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
-        self.call(|session| session.next()).await
+        self.call_session_method(|session| session.next()).await
     }
 
     /// Handles a Sync message; see [`Session::sync`].
     pub async fn sync(&mut self) -> SqlResult<()> {
-        self.call(|session| session.sync().boxed()).await
+        self.call_session_method(|session| session.sync().boxed()).await
     }
 
     /// Handles a CopyData message; see [`Session::copy_data`].
     pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        self.call(|session| session.copy_data(data)).await
+        self.call_session_method(|session| session.copy_data(data)).await
     }
 
     /// Handles a CopyDone message; see [`Session::copy_done`].
     pub async fn copy_done(&mut self) -> SqlResult<()> {
-        self.call(|session| session.copy_done()).await
+        self.call_session_method(|session| session.copy_done()).await
     }
 
     /// Ends the session; see [`Session::close`].
     pub async fn close(&mut self) {
         // Ignore the error: it only means that the session has already ended.
-        drop(self.call(|session| session.close().map(Ok).boxed()).await);
+        drop(self.call_session_method(|session| session.close().map(Ok).boxed()).await);
     }
 }
 

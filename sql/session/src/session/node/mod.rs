@@ -77,7 +77,7 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
     // `postponed` is the state that one sweep of garbage passes on to the next.
     let mut postponed = None;
     while let Some(live_node) = node.upgrade() {
-        if let Err(error) = live_node.drop_orphaned_temp().await {
+        if let Err(error) = live_node.drop_orphaned_temp_objects().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
         }
 

@@ -16,7 +16,7 @@ use syntax::Command;
 use super::simple::{Queue, SimpleStatement};
 use crate::session::{
     ActiveWork, Session, Step,
-    query::run::{INITIAL_RETRY_BACKOFF, MAX_RETRIES, MAX_RETRY_BACKOFF, run_interruptible},
+    query::run::{INITIAL_RETRY_BACKOFF, MAX_RETRY_BACKOFF, MAX_STATEMENT_RETRIES, run_interruptible},
     utility::ClassifiedStatement,
 };
 
@@ -29,15 +29,15 @@ const MAX_BUFFERED_ROWS: usize = 10_000;
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub struct Batch {
     statements: Vec<SimpleStatement>,
-    queue: Option<Box<Queue>>,
+    statement_queue: Option<Box<Queue>>,
     buffered_steps: VecDeque<Step>,
-    buffered_rows: usize,
-    retries: u32,
+    buffered_row_count: usize,
+    retry_count: u32,
     retry_backoff: Duration,
-    stage: BatchStage,
+    stage: BatchRetryStage,
 }
 
-enum BatchStage {
+enum BatchRetryStage {
     /// Results are buffered and none has been sent, so the statements can still be retried.
     Buffering,
     /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
@@ -50,7 +50,7 @@ impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
-        let is_query_or_dml = |statement: &SimpleStatement| match &statement.classified {
+        let is_query_or_dml = |statement: &SimpleStatement| match &statement.parsed_statement {
             ClassifiedStatement::Command(Command::Rows(Some(parsed))) => {
                 parsed.kind() == pg::Kind::Rows && !parsed.is_call()
             }
@@ -62,55 +62,57 @@ impl Batch {
 
         Ok(Box::new(Batch {
             statements,
-            queue: Some(queue),
+            statement_queue: Some(queue),
             buffered_steps: VecDeque::new(),
-            buffered_rows: 0,
-            retries: 0,
+            buffered_row_count: 0,
+            retry_count: 0,
             retry_backoff: INITIAL_RETRY_BACKOFF,
-            stage: BatchStage::Buffering,
+            stage: BatchRetryStage::Buffering,
         }))
     }
 
     /// Holds a response back. A full buffer ends the stage in which a retry is possible.
-    fn buffer(&mut self, step: Step) {
+    fn buffer_step(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
-            self.buffered_rows += batch.len();
+            self.buffered_row_count += batch.len();
         }
         self.buffered_steps.push_back(step);
-        if self.buffered_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_rows >= MAX_BUFFERED_ROWS {
-            self.stage = BatchStage::Sending;
+        if self.buffered_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_row_count >= MAX_BUFFERED_ROWS {
+            self.stage = BatchRetryStage::Sending;
         }
     }
 
     /// Discards the buffered results and restarts from the first statement.
     fn restart(&mut self) {
         self.buffered_steps.clear();
-        self.buffered_rows = 0;
-        self.retries += 1;
+        self.buffered_row_count = 0;
+        self.retry_count += 1;
         self.retry_backoff = (self.retry_backoff * 2).min(MAX_RETRY_BACKOFF);
-        self.queue = Some(Box::new(Queue::from_statements(self.statements.clone())));
+        self.statement_queue = Some(Box::new(Queue::from_statements(self.statements.clone())));
     }
 
     /// Returns the next protocol response of the message; `None` after the last one.
     pub(crate) fn next_step(mut self: Box<Self>, session: &mut Session) -> BoxFuture<'_, SqlResult<Option<Step>>> {
         Box::pin(async move {
             // Run ahead of the client, and buffer the responses while a retry is possible.
-            let checkpoint = session.checkpoint();
-            while matches!(self.stage, BatchStage::Buffering) {
-                let Some(queue) = self.queue.take() else { return Ok(None) };
-                match session.next_queue_step(queue).await {
+            let checkpoint = session.retry_checkpoint();
+            while matches!(self.stage, BatchRetryStage::Buffering) {
+                let Some(queue) = self.statement_queue.take() else { return Ok(None) };
+                match session.next_simple_query_step(queue).await {
                     Ok(Some(step)) => {
-                        // `next_queue_step` leaves the rest of the queue in the session. Take it back.
-                        if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
-                            self.queue = Some(queue);
+                        // `next_simple_query_step` leaves the rest of the queue in the session. Take it back.
+                        if let ActiveWork::Simple(queue) =
+                            std::mem::replace(&mut session.active_work, ActiveWork::Nothing)
+                        {
+                            self.statement_queue = Some(queue);
                         }
-                        self.buffer(step);
+                        self.buffer_step(step);
                     }
-                    Ok(None) => self.stage = BatchStage::Ended(Ok(())),
-                    Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
+                    Ok(None) => self.stage = BatchRetryStage::Ended(Ok(())),
+                    Err(error) if session.transaction.may_retry(&error) && self.retry_count < MAX_STATEMENT_RETRIES => {
                         session.gateway.count_retry();
                         session.abort_implicit_transaction();
-                        session.rewind(&checkpoint);
+                        session.roll_back_for_retry(&checkpoint);
 
                         let clock = Arc::clone(&session.gateway.config().clock);
                         let pause = self.retry_backoff;
@@ -120,22 +122,22 @@ impl Batch {
                         });
                         match backoff.await {
                             Ok(()) => self.restart(),
-                            Err(error) => self.stage = BatchStage::Ended(Err(error)),
+                            Err(error) => self.stage = BatchRetryStage::Ended(Err(error)),
                         }
                     }
-                    Err(error) => self.stage = BatchStage::Ended(Err(error)),
+                    Err(error) => self.stage = BatchRetryStage::Ended(Err(error)),
                 }
             }
 
             // Send the buffered responses, and then the outcome or the remaining statements' responses.
             match (self.buffered_steps.pop_front(), &mut self.stage) {
                 (Some(step), _) => {
-                    session.active = ActiveWork::Batch(self);
+                    session.active_work = ActiveWork::Batch(self);
                     Ok(Some(step))
                 }
-                (None, BatchStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
-                (None, _) => match self.queue {
-                    Some(queue) => session.next_queue_step(queue).await,
+                (None, BatchRetryStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
+                (None, _) => match self.statement_queue {
+                    Some(queue) => session.next_simple_query_step(queue).await,
                     None => Ok(None),
                 },
             }

@@ -13,7 +13,7 @@ use super::portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error}
 use crate::{
     field::Field,
     plan::PlanKind,
-    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::PreparedInfo},
+    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::CreationInfo},
 };
 
 impl Session {
@@ -23,7 +23,7 @@ impl Session {
         let outcome = self
             .preparer()
             .prepare(sql, param_oids)
-            .and_then(|prepared| self.statements.add(name, prepared, || PreparedInfo::new(sql, false, &self.gateway)));
+            .and_then(|prepared| self.statements.add(name, prepared, || CreationInfo::new(sql, false, &self.gateway)));
         self.abort_on_error(outcome)
     }
 
@@ -43,7 +43,7 @@ impl Session {
 
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
-        let prepared = self.preparer().prepared_statement(name);
+        let prepared = self.preparer().lookup_and_revalidate(name);
         let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
@@ -102,7 +102,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<Portal> {
-        let prepared = self.preparer().prepared_statement(statement)?;
+        let prepared = self.preparer().lookup_and_revalidate(statement)?;
         if !prepared.plan.ends_transaction() {
             self.transaction.check_not_failed()?;
         }
@@ -159,14 +159,14 @@ impl Session {
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
-        let fields = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::fields);
+        let fields = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::result_fields);
         self.abort_on_error(fields)
     }
 
     /// Announces that the rows of a portal that has not started will be read with [`crate::RowBatch::to_arrow`].
     pub fn request_batches(&mut self, name: &str) {
         if let Some(portal) = self.portals.get_mut(name) {
-            portal.request_batches();
+            portal.request_columnar_batches();
         }
     }
 
@@ -209,7 +209,7 @@ impl Session {
             portal.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let PortalState::Running(running) = &mut portal.progress {
-                running.shape = self.settings.with_current_formats(&running.shape);
+                running.row_shape = self.settings.shape_with_current_formats(&running.row_shape);
             }
         }
 
@@ -217,7 +217,7 @@ impl Session {
         self.portals.insert(name.to_owned(), portal);
         self.abort_on_error(runnable)?;
 
-        self.active = ActiveWork::Portal(name.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
+        self.active_work = ActiveWork::Portal(name.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
 
@@ -227,7 +227,7 @@ impl Session {
         if let Some(copy) = &mut self.copy_in
             && let Some(step) = copy.take_copy_response()
         {
-            self.active = ActiveWork::Portal(name, left);
+            self.active_work = ActiveWork::Portal(name, left);
             return Ok(Some(step));
         }
 
@@ -243,7 +243,7 @@ impl Session {
 
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
-            self.active = ActiveWork::Portal(name, left);
+            self.active_work = ActiveWork::Portal(name, left);
         }
         Ok(step)
     }
@@ -258,8 +258,8 @@ impl Session {
     }
 
     /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
-    pub(crate) fn end_copy(&mut self, tag: String) {
-        let portal = match &mut self.active {
+    pub(crate) fn complete_copy_in(&mut self, tag: String) {
+        let portal = match &mut self.active_work {
             ActiveWork::Portal(name, _) => self.portals.get_mut(name),
             ActiveWork::Simple(queue) => queue.running_portal(),
             ActiveWork::Nothing | ActiveWork::Batch(_) => None,
@@ -288,13 +288,13 @@ impl Session {
     /// Handles Sync: commits an implicit transaction, or rolls it back after an error. The caller must report an error
     /// from this call before ReadyForQuery.
     pub async fn sync(&mut self) -> SqlResult<()> {
-        self.active = ActiveWork::Nothing;
+        self.active_work = ActiveWork::Nothing;
         self.copy_in = None;
 
         if self.transaction.in_block() {
             return Ok(());
         }
-        self.hold_cursors().await?;
+        self.persist_holdable_cursors().await?;
         self.commit().await
     }
 }

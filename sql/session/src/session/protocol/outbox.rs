@@ -9,7 +9,7 @@ use gateway::backend::Backend;
 #[derive(Default)]
 pub(crate) struct Outbox {
     notices: Vec<SqlError>,
-    parameter_changes: Vec<(String, String)>,
+    parameter_statuses: Vec<(String, String)>,
 }
 
 impl Outbox {
@@ -59,18 +59,18 @@ impl Outbox {
 
     /// Queues the names and new values of settings.
     pub fn add_parameter_changes(&mut self, changes: Vec<(String, String)>) {
-        self.parameter_changes.extend(changes);
+        self.parameter_statuses.extend(changes);
     }
 
     pub fn parameter_change_count(&self) -> usize {
-        self.parameter_changes.len()
+        self.parameter_statuses.len()
     }
 
     pub fn truncate_parameter_changes(&mut self, count: usize) {
-        self.parameter_changes.truncate(count);
+        self.parameter_statuses.truncate(count);
     }
 
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        std::mem::take(&mut self.parameter_changes)
+        std::mem::take(&mut self.parameter_statuses)
     }
 }

@@ -3,7 +3,7 @@
 use pg::{Value, eval::value_bytes};
 
 /// Approximate size in bytes of a batch of result rows. A statement can be retried until its first batch is sent.
-const BATCH_BYTES: usize = 512 << 10;
+const RESULT_BATCH_BYTES: usize = 512 << 10;
 
 /// Collects the rows of one batch.
 #[derive(Default)]
@@ -37,6 +37,6 @@ impl RowBuffer {
                 self.values.push(value);
             }
         }
-        self.bytes + self.count < BATCH_BYTES
+        self.bytes + self.count < RESULT_BATCH_BYTES
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     keyplan::{by_index::IndexRead, run::RangeScan},
     plan::{Analysis, StatementPlan},
     session::{
-        copy::CopyOut, host::tables::PreparedInfo, query::query_portal::ExecutorRowSource, utility::UtilityStatement,
+        copy::CopyOut, host::tables::CreationInfo, query::query_portal::ExecutorRowSource, utility::UtilityStatement,
     },
 };
 
@@ -42,7 +42,7 @@ pub(crate) struct PreparedStatement {
     /// the client has not received a RowDescription in advance.
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
-    pub named: Option<PreparedInfo>,
+    pub named: Option<CreationInfo>,
     /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
     /// error in a later analysis counts from the start of that message.
     pub sql_offset: u32,
@@ -91,7 +91,7 @@ pub(crate) struct Portal {
     /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
     pub cursor: Option<CursorOptions>,
     pub progress: PortalState,
-    pub hold: HoldState,
+    pub hold: CursorHoldState,
     /// Whether the client fetches the result in parts, by FETCH or with a row limit. Rows must then not be computed
     /// ahead.
     pub is_paged: bool,
@@ -101,7 +101,7 @@ pub(crate) struct Portal {
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
-    pub rule_rows: RuleSelectRows,
+    pub rule_rows: RuleSelectDestination,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
@@ -124,7 +124,7 @@ pub(crate) enum ResultForm {
 
 /// What becomes of the rows of a SELECT among the actions of rules.
 #[derive(Clone)]
-pub(crate) enum RuleSelectRows {
+pub(crate) enum RuleSelectDestination {
     /// They are dropped, because the extended protocol has described the result before the rules were applied.
     Discarded,
     /// The client gets them, if there is such a SELECT.
@@ -135,7 +135,7 @@ pub(crate) enum RuleSelectRows {
 
 /// The WITH HOLD state of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HoldState {
+pub(crate) enum CursorHoldState {
     /// The cursor was not declared WITH HOLD, so it ends with its transaction.
     No,
     /// The cursor was declared WITH HOLD, and its transaction is still open.
@@ -160,14 +160,18 @@ impl Portal {
     pub(crate) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
-            rule_rows: if prepared.simple { RuleSelectRows::Requested } else { RuleSelectRows::Discarded },
+            rule_rows: if prepared.simple {
+                RuleSelectDestination::Requested
+            } else {
+                RuleSelectDestination::Discarded
+            },
             prepared,
             params,
             formats: Vec::new(),
             result_form: ResultForm::Rows,
             cursor: None,
             progress: PortalState::New,
-            hold: HoldState::No,
+            hold: CursorHoldState::No,
             is_paged: false,
             starts_at_bind: false,
             is_streaming: false,
@@ -178,27 +182,27 @@ impl Portal {
     }
 
     /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
-    pub(crate) fn request_batches(&mut self) {
+    pub(crate) fn request_columnar_batches(&mut self) {
         self.result_form = ResultForm::Batches;
         self.formats = vec![Format::Binary];
     }
 
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(crate) fn has_unfinished_scan_of(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
-        let is_reading = matches!(&self.progress, PortalState::Running(running) if running.is_reading());
+        let is_reading = matches!(&self.progress, PortalState::Running(running) if running.has_rows_to_read());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
 
     /// Returns whether the portal's running query may lock rows before they are fetched.
-    pub(crate) fn may_lock_ahead(&self) -> bool {
+    pub(crate) fn may_lock_unfetched_rows(&self) -> bool {
         let PortalState::Running(running) = &self.progress else { return false };
         let RowSource::Query(source) = &running.source else { return false };
         self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
     }
 
     /// Returns the portal's row source, if it has started in the executor.
-    pub(crate) fn query_rows(&mut self) -> Option<&mut ExecutorRowSource> {
+    pub(crate) fn executor_row_source(&mut self) -> Option<&mut ExecutorRowSource> {
         let PortalState::Running(running) = &mut self.progress else { return None };
         if let RowSource::Query(rows) = &mut running.source { Some(rows) } else { None }
     }
@@ -234,10 +238,10 @@ impl Portal {
     }
 
     /// The result's columns with the formats the client asked for.
-    pub(crate) fn fields(&self) -> Option<Arc<[Field]>> {
+    pub(crate) fn result_fields(&self) -> Option<Arc<[Field]>> {
         let fields = match &self.rule_rows {
-            RuleSelectRows::Returned(fields) => fields,
-            RuleSelectRows::Discarded | RuleSelectRows::Requested => self.plan.fields.as_ref()?,
+            RuleSelectDestination::Returned(fields) => fields,
+            RuleSelectDestination::Discarded | RuleSelectDestination::Requested => self.plan.fields.as_ref()?,
         };
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
@@ -283,13 +287,13 @@ pub(crate) enum CommandTag {
 
 /// A statement that has started.
 pub struct RunningStatement {
-    pub(crate) shape: Arc<RowShape>,
+    pub(crate) row_shape: Arc<RowShape>,
     pub(crate) ready_batches: VecDeque<RowBatch>,
     pub(crate) source: RowSource,
     /// `source` has no more rows for this statement.
     pub(crate) is_drained: bool,
     pub(crate) tag: CommandTag,
-    pub(crate) sent_rows: u64,
+    pub(crate) sent_row_count: u64,
     /// Whether the statement is a transaction of its own, which ends when the statement does.
     pub(crate) is_autocommit: bool,
 }
@@ -308,18 +312,18 @@ impl RunningStatement {
 
     pub(crate) fn new(shape: Arc<RowShape>, tag: CommandTag) -> Self {
         RunningStatement {
-            shape,
+            row_shape: shape,
             ready_batches: VecDeque::new(),
             source: RowSource::Nothing,
             is_drained: false,
             tag,
-            sent_rows: 0,
+            sent_row_count: 0,
             is_autocommit: false,
         }
     }
 
     /// Returns whether the statement still has rows to read from its tables.
-    pub(crate) fn is_reading(&self) -> bool {
+    pub(crate) fn has_rows_to_read(&self) -> bool {
         match &self.source {
             RowSource::Query(rows) => rows.running.is_some(),
             source => !matches!(source, RowSource::Nothing),
@@ -327,7 +331,7 @@ impl RunningStatement {
     }
 
     /// Returns the number of rows that a completed INSERT has written, taken from its command tag.
-    pub(crate) fn inserted_rows(&self) -> SqlResult<u64> {
+    pub(crate) fn inserted_row_count(&self) -> SqlResult<u64> {
         let count = match &self.tag {
             CommandTag::Fixed(tag) => tag.strip_prefix("INSERT 0 ").and_then(|count| count.parse().ok()),
             _ => None,
@@ -336,10 +340,10 @@ impl RunningStatement {
     }
 
     /// Returns the text of CommandComplete; `None` for an empty query.
-    pub(crate) fn tag(&self) -> Option<String> {
+    pub(crate) fn command_tag_text(&self) -> Option<String> {
         match &self.tag {
-            CommandTag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent_rows)].concat()),
-            CommandTag::Fetch => Some(format!("FETCH {}", self.sent_rows)),
+            CommandTag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent_row_count)].concat()),
+            CommandTag::Fetch => Some(format!("FETCH {}", self.sent_row_count)),
             CommandTag::Fixed(tag) => Some(tag.clone()),
             CommandTag::Empty => None,
         }
@@ -363,7 +367,7 @@ pub(crate) fn no_portal_error(name: &str) -> SqlError {
 
 /// Fails with 53400 if `count` has reached `MAX_STATEMENTS_OR_PORTALS`. `what` is "prepared statements" or "portals",
 /// for the message.
-pub(crate) fn check_named_limit(count: usize, what: &str) -> SqlResult<()> {
+pub(crate) fn check_statement_or_portal_limit(count: usize, what: &str) -> SqlResult<()> {
     if count < MAX_STATEMENTS_OR_PORTALS {
         return Ok(());
     }

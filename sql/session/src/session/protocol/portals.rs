@@ -10,7 +10,7 @@ use executor::plan_cache::CachedQuery;
 use pg::Value;
 use syntax::Command;
 
-use super::portal::{HoldState, Portal, PortalState, check_named_limit};
+use super::portal::{CursorHoldState, Portal, PortalState, check_statement_or_portal_limit};
 use crate::session::{cursor::no_cursor_error, query::query_portal::ExecutorRowSource};
 
 /// The portals of the extended protocol and the cursors, which share one name space. `""` is the unnamed portal.
@@ -72,17 +72,17 @@ impl Portals {
     /// Returns the name of a portal that passes `filter`, and whose query has not run to its end.
     pub fn find_running(&mut self, filter: impl Fn(&Portal) -> bool) -> Option<String> {
         let mut candidates = self.0.iter_mut().filter(|(_, portal)| filter(portal));
-        candidates.find_map(|(name, portal)| portal.query_rows()?.running.as_ref().map(|_| name.clone()))
+        candidates.find_map(|(name, portal)| portal.executor_row_source()?.running.as_ref().map(|_| name.clone()))
     }
 
     /// Marks the WITH HOLD cursors of the committing transaction, whose remaining rows have been stored.
     pub fn mark_stored(&mut self) {
         for portal in self.0.values_mut() {
-            if portal.hold == HoldState::Declared && !matches!(portal.progress, PortalState::Failed) {
-                portal.hold = HoldState::Stored;
+            if portal.hold == CursorHoldState::Declared && !matches!(portal.progress, PortalState::Failed) {
+                portal.hold = CursorHoldState::Stored;
                 // The cursor now belongs to no savepoint, and WHERE CURRENT OF can no longer use its scan.
                 portal.savepoints = 0;
-                if let Some(source) = portal.query_rows() {
+                if let Some(source) = portal.executor_row_source() {
                     source.rows.hold();
                     source.scan = None;
                 }
@@ -92,7 +92,7 @@ impl Portals {
 
     /// Closes the portals that do not outlive a commit.
     pub fn close_before_commit(&mut self) {
-        self.0.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Held));
+        self.0.retain(|_, portal| matches!(portal.hold, CursorHoldState::Stored | CursorHoldState::Held));
     }
 
     /// Hands the portals that were started after the savepoint at this position over to the enclosing level.
@@ -120,14 +120,14 @@ impl Portals {
         if self.0.contains_key(name) {
             return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        check_named_limit(self.0.len(), "portals")
+        check_statement_or_portal_limit(self.0.len(), "portals")
     }
 
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
     pub fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
         if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.0.get_mut(name) {
             cursor.is_pinned = is_pinned;
-            *hold = if is_pinned { HoldState::Declared } else { HoldState::No };
+            *hold = if is_pinned { CursorHoldState::Declared } else { CursorHoldState::No };
         }
     }
 
@@ -154,7 +154,7 @@ impl Portals {
 
     /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
     pub fn close_unheld(&mut self) {
-        self.0.retain(|_, portal| portal.hold == HoldState::Held);
+        self.0.retain(|_, portal| portal.hold == CursorHoldState::Held);
     }
 
     /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit. The cursor of a running
@@ -162,17 +162,17 @@ impl Portals {
     pub fn end_transaction(&mut self, committed: bool) {
         self.0.retain(|_, portal| {
             let Some(cursor) = portal.cursor else { return true };
-            if portal.hold == HoldState::Stored && (committed || cursor.is_pinned) {
-                portal.hold = HoldState::Held;
+            if portal.hold == CursorHoldState::Stored && (committed || cursor.is_pinned) {
+                portal.hold = CursorHoldState::Held;
             }
-            portal.hold == HoldState::Held
+            portal.hold == CursorHoldState::Held
         });
     }
 
     /// Moves a cursor to its next row if that is stored, and replaces `row` by it. Returns `false`, and does nothing,
     /// in every other case.
     pub fn next_stored_row(&mut self, name: &str, row: &mut Vec<Value>) -> SqlResult<bool> {
-        let source = self.0.get_mut(name).and_then(Portal::query_rows);
+        let source = self.0.get_mut(name).and_then(Portal::executor_row_source);
         let Some(ExecutorRowSource { query, rows, .. }) =
             source.filter(|source| source.rows.position() < source.rows.count())
         else {

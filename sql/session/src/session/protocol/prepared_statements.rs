@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use syntax::Command;
 
-use super::portal::{PreparedStatement, check_named_limit};
+use super::portal::{PreparedStatement, check_statement_or_portal_limit};
 use crate::{
     plan::PlanKind,
-    session::{host::tables::PreparedInfo, settings::log_settings::LogClass},
+    session::{host::tables::CreationInfo, settings::log_settings::LogClass},
 };
 
 /// The statements of Parse messages and of PREPARE, which share one name space. `""` is the unnamed statement.
@@ -38,14 +38,14 @@ impl PreparedStatements {
         &mut self,
         name: &str,
         prepared: PreparedStatement,
-        source: impl FnOnce() -> PreparedInfo,
+        source: impl FnOnce() -> CreationInfo,
     ) -> SqlResult<()> {
         if !name.is_empty() {
             if self.0.contains_key(name) {
                 let message = format!("prepared statement \"{name}\" already exists");
                 return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
             }
-            check_named_limit(self.0.len(), "prepared statements")?;
+            check_statement_or_portal_limit(self.0.len(), "prepared statements")?;
         }
 
         let named = (!name.is_empty()).then(source);

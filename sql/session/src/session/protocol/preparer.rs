@@ -17,13 +17,13 @@ use crate::{
     field::Field,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
-        Preparer,
-        host::{function_host::severity_of, tables::PreparedInfo},
+        StatementPreparer,
+        host::{function_host::severity_of, tables::CreationInfo},
         utility::{self, ClassifiedStatement, control::show_fields},
     },
 };
 
-impl Preparer<'_> {
+impl StatementPreparer<'_> {
     /// Prepares the statement of a Parse message. An oid of 0 in `param_oids` means that the type is inferred.
     pub(crate) fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
         let type_of = |oid: &u32| {
@@ -36,7 +36,7 @@ impl Preparer<'_> {
         let catalog = self.access.snapshot();
         if self.access.transaction.check_not_failed().is_ok()
             && let Some((plan, command, analysis)) =
-                self.node.planner.find_text(sql, &declared, self.access.settings.cache_scope(&catalog))
+                self.node.planner.find_text(sql, &declared, self.access.settings.plan_cache_scope(&catalog))
         {
             let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
             return Ok(PreparedStatement {
@@ -50,13 +50,13 @@ impl Preparer<'_> {
         if syntax::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
-        let classified = utility::classify(sql, &self.access.backend.database.name)?;
+        let classified = utility::parse_and_classify(sql, &self.access.backend.database.name)?;
         let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
-        self.report_notices(&prepared, 0);
+        self.queue_analysis_notices(&prepared, 0);
 
         // Offer the plan to the node's cache, for other sessions that parse the same text.
         if let Some(analysis) = &prepared.analysis {
-            let scope = self.access.settings.cache_scope(&analysis.catalog);
+            let scope = self.access.settings.plan_cache_scope(&analysis.catalog);
             self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
         }
         Ok(prepared)
@@ -64,13 +64,13 @@ impl Preparer<'_> {
 
     /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
     /// Only texts with a single statement are cached.
-    pub(crate) fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
+    pub(crate) fn portal_from_plan_cache(&mut self, sql: &str) -> Option<Portal> {
         self.access.transaction.check_not_failed().ok()?;
         let sql = trim_statement(sql);
 
         let catalog = self.access.snapshot();
         let planner = &self.node.planner;
-        let scope = self.access.settings.cache_scope(&catalog);
+        let scope = self.access.settings.plan_cache_scope(&catalog);
         let (plan, params) = planner.find_simple(sql, scope)?;
 
         let prepared =
@@ -79,7 +79,7 @@ impl Preparer<'_> {
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.
-    pub(crate) fn prepare_named(
+    pub(crate) fn run_prepare(
         &mut self,
         prepare: &PrepareStatement,
         outer: &PreparedStatement,
@@ -95,9 +95,9 @@ impl Preparer<'_> {
 
         let message_offset = outer.message_offset;
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
-        self.report_notices(&prepared, message_offset + *at);
+        self.queue_analysis_notices(&prepared, message_offset + *at);
         let prepared = PreparedStatement { sql_offset: message_offset + *at, ..prepared };
-        self.statements.add(&prepare.name, prepared, || PreparedInfo::new(&message, true, self.access.gateway))?;
+        self.statements.add(&prepare.name, prepared, || CreationInfo::new(&message, true, self.access.gateway))?;
         Ok(RunningStatement::completed("PREPARE"))
     }
 
@@ -109,7 +109,7 @@ impl Preparer<'_> {
         declared: Vec<PgType>,
     ) -> SqlResult<PreparedStatement> {
         // Names must resolve in the newest committed catalog, with the transaction's own DDL on top.
-        self.access.rebase();
+        self.access.rebase_schema_changes();
         let utility = match classified {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
             ClassifiedStatement::Utility(utility) => utility,
@@ -139,7 +139,7 @@ impl Preparer<'_> {
         }
 
         let mut plan = plan?;
-        if let Some(fields) = self.result_fields(&command) {
+        if let Some(fields) = self.utility_result_fields(&command) {
             plan.fields = Some(fields);
         }
 
@@ -152,7 +152,7 @@ impl Preparer<'_> {
 
     /// Queues the warnings of a statement's analysis for the client. `offset` is the number of characters before the
     /// statement in the client's text.
-    pub(crate) fn report_notices(&mut self, prepared: &PreparedStatement, offset: u32) {
+    pub(crate) fn queue_analysis_notices(&mut self, prepared: &PreparedStatement, offset: u32) {
         let PlanKind::Query(statement) = &prepared.plan.kind else { return };
         let is_in_function = self.access.transaction.is_in_function();
         self.access.outbox.add_notices(statement.notices.iter().map(|notice| {
@@ -162,7 +162,7 @@ impl Preparer<'_> {
     }
 
     /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
-    fn result_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
+    fn utility_result_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
         match command {
             Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
             Command::Execute(execute) => self.statements.get(&execute.name)?.plan.fields.clone(),

@@ -21,7 +21,7 @@ use super::portal::{Portal, PreparedStatement, ResultForm, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
-    session::Preparer,
+    session::StatementPreparer,
 };
 
 /// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
@@ -36,7 +36,7 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
 
 /// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
 /// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
-fn with_renamed_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> Option<String> {
+fn sql_with_renamed_enum_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, session_snapshot } = &**prepared.analysis.as_ref()?;
     if before.of_kind(pg::ObjectKind::Type).all(|old_type| catalog.object(old_type.id) == Some(old_type))
         || catalog.invalidates_beside_labels(before, prepared.plan.dependencies())
@@ -56,10 +56,10 @@ fn with_renamed_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) 
     deparse(&catalog).filter(|renamed| Some(renamed) != deparse(&before).as_ref())
 }
 
-impl Preparer<'_> {
+impl StatementPreparer<'_> {
     /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
     /// Fails with 26000 if there is none.
-    pub(crate) fn prepared_statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
+    pub(crate) fn lookup_and_revalidate(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement_error(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
@@ -73,7 +73,7 @@ impl Preparer<'_> {
     }
 
     /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
-    fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn revalidate_portal(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         if portal.plan.is_valid(snapshot) {
             return Ok(());
         }
@@ -92,10 +92,10 @@ impl Preparer<'_> {
     /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite,
     /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply, or
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
-    fn fit_key_plan_to_snapshot(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn replan_unusable_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
         if portal.starts_at_bind || (portal.result_form != ResultForm::Rows && !plan.writes()) {
-            return self.replace_key_plan(portal, catalog);
+            return self.replan_for_executor(portal, catalog);
         }
 
         let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {
@@ -109,13 +109,13 @@ impl Preparer<'_> {
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
         if is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
-            return self.replace_key_plan(portal, catalog);
+            return self.replan_for_executor(portal, catalog);
         }
         Ok(())
     }
 
     /// Replaces a portal's key plan (direct key accesses) with a plan for the executor.
-    pub(crate) fn replace_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    pub(crate) fn replan_for_executor(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let prepared = &portal.prepared;
         let catalog = portal_catalog(portal, catalog);
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
@@ -151,7 +151,7 @@ impl Preparer<'_> {
     ) -> SqlResult<Arc<PreparedStatement>> {
         let dependencies = prepared.plan.dependencies();
         let current_session = self.access.view().session_snapshot_in(Arc::clone(&snapshot));
-        let renamed_sql = with_renamed_labels(prepared, &snapshot);
+        let renamed_sql = sql_with_renamed_enum_labels(prepared, &snapshot);
         // Keep the first analysis while it is valid, so that names and literals keep their meaning.
         let is_valid =
             |analysis: &Arc<Analysis>| renamed_sql.is_some() || !snapshot.invalidates(&analysis.catalog, &dependencies);
@@ -186,13 +186,13 @@ impl Preparer<'_> {
 
     /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
     /// and the outcome.
-    pub(crate) fn revalidate_and_lock(
+    pub(crate) fn revalidate_and_lock_tables(
         &mut self,
         portal: &mut Portal,
     ) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
         let catalog = self.access.snapshot();
-        self.revalidate(portal, &catalog)?;
-        self.fit_key_plan_to_snapshot(portal, &catalog)?;
+        self.revalidate_portal(portal, &catalog)?;
+        self.replan_unusable_key_plan(portal, &catalog)?;
 
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {

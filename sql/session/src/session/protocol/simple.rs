@@ -23,12 +23,12 @@ const STATEMENTS_PER_YIELD: usize = 64;
 /// The execution state of a Query message.
 pub struct Queue {
     /// Statements that have not started.
-    unstarted: VecDeque<SimpleStatement>,
+    pending_statements: VecDeque<SimpleStatement>,
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
     has_one_statement: bool,
     current_portal: Option<Portal>,
     /// Whether the RowDescription of the running statement has been sent.
-    is_described: bool,
+    has_sent_row_description: bool,
     /// The number of statements started so far.
     started_count: usize,
     /// A statement's error that is held back until the client has been sent the statement's RowDescription.
@@ -39,7 +39,7 @@ pub struct Queue {
 #[derive(Clone)]
 pub(crate) struct SimpleStatement {
     sql: String,
-    pub(crate) classified: ClassifiedStatement,
+    pub(crate) parsed_statement: ClassifiedStatement,
     /// The number of characters before the statement in its message, for error positions.
     char_offset: u32,
 }
@@ -50,9 +50,9 @@ impl Queue {
         let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
         Queue {
             has_one_statement: unstarted.len() == 1,
-            unstarted,
+            pending_statements: unstarted,
             current_portal: None,
-            is_described: false,
+            has_sent_row_description: false,
             started_count: 0,
             deferred_error: None,
         }
@@ -77,20 +77,20 @@ impl Session {
         self.portals.remove("");
 
         // A text that matches a cached plan needs no parsing.
-        if let Some(portal) = self.preparer().cached_portal(sql) {
+        if let Some(portal) = self.preparer().portal_from_plan_cache(sql) {
             let queue = Queue {
-                unstarted: VecDeque::new(),
+                pending_statements: VecDeque::new(),
                 has_one_statement: true,
                 current_portal: Some(portal),
-                is_described: false,
+                has_sent_row_description: false,
                 started_count: 0,
                 deferred_error: None,
             };
-            self.active = ActiveWork::Simple(Box::new(queue));
+            self.active_work = ActiveWork::Simple(Box::new(queue));
             return Ok(());
         }
 
-        let queue = parse_message(&self.backend, sql);
+        let queue = parse_query_message(&self.backend, sql);
         if queue.is_err() {
             self.transaction.message_us = None;
             self.abort_after_error(false);
@@ -99,9 +99,12 @@ impl Session {
 
         // Only a message that begins its own transaction can be retried as a whole.
         let is_idle = matches!(self.transaction.state, TransactionState::Idle);
-        let statements =
-            if is_idle && !queue.has_one_statement { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
-        self.active = match Batch::new(queue, statements) {
+        let statements = if is_idle && !queue.has_one_statement {
+            queue.pending_statements.iter().cloned().collect()
+        } else {
+            Vec::new()
+        };
+        self.active_work = match Batch::new(queue, statements) {
             Ok(batch) => ActiveWork::Batch(batch),
             Err(queue) => ActiveWork::Simple(queue),
         };
@@ -109,7 +112,7 @@ impl Session {
     }
 
     /// Returns the next response to a Query message, and leaves the rest of `queue` as the session's active work.
-    pub(crate) async fn next_queue_step(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+    pub(crate) async fn next_simple_query_step(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
         if let Some(error) = queue.deferred_error.take() {
             return Err(error);
         }
@@ -119,12 +122,12 @@ impl Session {
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.take_copy_response()
             {
-                self.active = ActiveWork::Simple(queue);
+                self.active_work = ActiveWork::Simple(queue);
                 return Ok(Some(step));
             }
 
             let Some(mut portal) = queue.current_portal.take() else {
-                if !self.next_statement(&mut queue).await? {
+                if !self.plan_next_statement(&mut queue).await? {
                     return Ok(None);
                 }
                 continue;
@@ -136,26 +139,26 @@ impl Session {
                     // As in PostgreSQL, a query that fails while computing rows sends its RowDescription first.
                     Err(error)
                         if portal.is_streaming
-                            && let Some(fields) = portal.fields() =>
+                            && let Some(fields) = portal.result_fields() =>
                     {
                         queue.deferred_error = Some(error);
-                        self.active = ActiveWork::Simple(queue);
+                        self.active_work = ActiveWork::Simple(queue);
                         return Ok(Some(Step::Fields(fields)));
                     }
                     started => started?,
                 };
                 portal.progress = PortalState::Running(Box::new(running));
-                queue.is_described = false;
+                queue.has_sent_row_description = false;
                 queue.current_portal = Some(portal);
                 continue;
             }
 
             // A statement's RowDescription precedes its rows.
-            if !queue.is_described {
-                queue.is_described = true;
-                if let Some(fields) = portal.fields() {
+            if !queue.has_sent_row_description {
+                queue.has_sent_row_description = true;
+                if let Some(fields) = portal.result_fields() {
                     queue.current_portal = Some(portal);
-                    self.active = ActiveWork::Simple(queue);
+                    self.active_work = ActiveWork::Simple(queue);
                     return Ok(Some(Step::Fields(fields)));
                 }
             }
@@ -165,16 +168,18 @@ impl Session {
                 Some(Step::Done(_) | Step::Empty) => self.finished_statement = Some(Arc::clone(&portal.prepared)),
                 _ => queue.current_portal = Some(portal),
             }
-            self.active = ActiveWork::Simple(queue);
+            self.active_work = ActiveWork::Simple(queue);
             return Ok(step);
         }
     }
 
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
-    async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
-        let Some(SimpleStatement { sql, classified, char_offset }) = queue.unstarted.pop_front() else {
+    async fn plan_next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
+        let Some(SimpleStatement { sql, parsed_statement: classified, char_offset }) =
+            queue.pending_statements.pop_front()
+        else {
             if !self.transaction.in_block() {
-                self.hold_cursors().await?;
+                self.persist_holdable_cursors().await?;
                 self.commit().await?;
             }
             return Ok(false);
@@ -201,13 +206,13 @@ impl Session {
                 return Err(error.shifted(char_offset));
             }
         };
-        self.preparer().report_notices(&prepared, char_offset);
+        self.preparer().queue_analysis_notices(&prepared, char_offset);
 
         // Offer the plan to the node's cache, so that later messages that differ only in literals skip parsing.
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let sql = trim_statement(&prepared.sql);
             let planner = &self.node.planner;
-            let scope = self.settings.cache_scope(&analysis.catalog);
+            let scope = self.settings.plan_cache_scope(&analysis.catalog);
             planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
 
@@ -226,7 +231,7 @@ impl Session {
 }
 
 /// Splits a Query message into statements and parses all of them, so that a syntax error keeps any from running.
-fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
+fn parse_query_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
     let texts = split(sql);
     let mut unstarted = VecDeque::with_capacity(texts.len());
     let mut previous_begin = 0;
@@ -238,20 +243,20 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
         previous_begin = begin;
         let char_offset = u32::try_from(characters).unwrap_or(0);
 
-        let classified = utility::classify(text, &backend.database.name).map_err(|error| {
+        let classified = utility::parse_and_classify(text, &backend.database.name).map_err(|error| {
             // The parser has not seen the semicolon, so an error at the end of the input must name it instead.
             let has_semicolon = sql[begin + text.len()..].starts_with(';');
             let error = if has_semicolon { error.before_semicolon(text) } else { error };
             error.shifted(char_offset)
         })?;
-        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, char_offset });
+        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), parsed_statement: classified, char_offset });
     }
 
     // An empty message is answered with EmptyQueryResponse.
     if unstarted.is_empty() {
         unstarted.push_back(SimpleStatement {
             sql: String::new(),
-            classified: ClassifiedStatement::Command(Command::Empty),
+            parsed_statement: ClassifiedStatement::Command(Command::Empty),
             char_offset: 0,
         });
     }

@@ -41,7 +41,7 @@ impl SessionLog<'_> {
     }
 
     /// Logs a replication command for `log_replication_commands`.
-    pub(crate) fn log_replication(&self, command: &str) {
+    pub(crate) fn log_replication_command(&self, command: &str) {
         if self.settings.is_on("log_replication_commands") {
             sql_log!(self, command, "received replication command");
         }
@@ -62,7 +62,7 @@ impl SessionLog<'_> {
         let setting = self.settings.parsed.log.statement;
         if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
             let statement = pg::without_passwords(&portal.prepared.sql).trim();
-            let parameters = logged_parameters(self.settings, portal);
+            let parameters = format_parameters_for_log(self.settings, portal);
             let prepare = self.statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
         }
@@ -86,7 +86,7 @@ impl SessionLog<'_> {
         let query = self.backend.current_query();
         let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
         let statement = Vec::from_iter(statements).join("; ");
-        let parameters = portal.and_then(|name| logged_parameters(self.settings, self.portals.get(name)?));
+        let parameters = portal.and_then(|name| format_parameters_for_log(self.settings, self.portals.get(name)?));
         match error {
             Some(error) => {
                 sql_log!(self, duration_ms, sqlstate = error.sqlstate.0, statement, parameters, "statement failed")
@@ -97,7 +97,7 @@ impl SessionLog<'_> {
 }
 
 /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
-fn logged_parameters(settings: &Settings, portal: &Portal) -> Option<String> {
+fn format_parameters_for_log(settings: &Settings, portal: &Portal) -> Option<String> {
     let limit = settings.parsed.log.parameter_max_length.unwrap_or(usize::MAX);
     // Do not log the parameters of a simple-protocol statement: they are only its own literals.
     if portal.prepared.simple || portal.params.is_empty() || limit == 0 {

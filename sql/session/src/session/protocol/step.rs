@@ -82,17 +82,17 @@ impl RowBatch {
         RowBatch { shape, row_count: rows, data: RowData::Datums(datums) }
     }
 
-    pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
+    pub(crate) fn from_stored_rows(shape: Arc<RowShape>, rows: StoredRows) -> Self {
         RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
     }
 
-    pub(crate) fn from_columns(batch: RecordBatch, types: Vec<ColumnType>, settings: FormatSettings) -> Self {
+    pub(crate) fn from_record_batch(batch: RecordBatch, types: Vec<ColumnType>, settings: FormatSettings) -> Self {
         let shape = Arc::new(RowShape { types, settings });
         RowBatch { shape, row_count: batch.num_rows(), data: RowData::Columns(batch) }
     }
 
     /// Returns the columnar engine's batch, if the rows are one.
-    pub(crate) fn columns(&self) -> Option<&RecordBatch> {
+    pub(crate) fn as_record_batch(&self) -> Option<&RecordBatch> {
         if let RowData::Columns(batch) = &self.data { Some(batch) } else { None }
     }
 
@@ -184,13 +184,13 @@ impl RowBatch {
             };
             match &self.data {
                 RowData::Datums(datums) => {
-                    self.encode(&datums[row * width + column], column, format, &mut scratch, out);
+                    self.encode_cell(&datums[row * width + column], column, format, &mut scratch, out);
                 }
-                RowData::Columns(_) => self.encode(&self.datum(row, column)?, column, format, &mut scratch, out),
+                RowData::Columns(_) => self.encode_cell(&self.datum(row, column)?, column, format, &mut scratch, out),
                 RowData::Stored(rows) => match &stored[column] {
-                    Value::Text(text) if self.put_text(text, column, out) => {}
-                    Value::Text(_) => self.encode(&rows.datum(row, column)?, column, format, &mut scratch, out),
-                    Value::Datum(datum) => self.encode(datum, column, format, &mut scratch, out),
+                    Value::Text(text) if self.try_put_text_cell(text, column, out) => {}
+                    Value::Text(_) => self.encode_cell(&rows.datum(row, column)?, column, format, &mut scratch, out),
+                    Value::Datum(datum) => self.encode_cell(datum, column, format, &mut scratch, out),
                 },
             }
         }
@@ -207,7 +207,7 @@ impl RowBatch {
     /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
     /// `char(n)`, whose padding needs a character count.
     #[inline]
-    fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
+    fn try_put_text_cell(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
         let column_type = self.shape.types[column];
         let blanks = match column_type.pg_type {
             PgType::Bpchar if !text.is_ascii() => return false,
@@ -224,11 +224,11 @@ impl RowBatch {
     }
 
     /// Appends one cell of a DataRow: its length, or -1 for NULL, and its bytes. `scratch` is a reusable buffer.
-    fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
+    fn encode_cell(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
         let column_type = self.shape.types[column];
         match (datum, format) {
             (Datum::Null, _) => out.put_i32(-1),
-            (Datum::Text(text), _) if self.put_text(text.as_bytes(), column, out) => {}
+            (Datum::Text(text), _) if self.try_put_text_cell(text.as_bytes(), column, out) => {}
             (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (_, Format::Text) => {

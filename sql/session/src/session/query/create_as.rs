@@ -15,7 +15,7 @@ use syntax::{Command, parse_one};
 
 use super::explain::without_key_plan;
 use crate::session::{
-    Preparer, Session, TransactionAccess,
+    Session, StatementPreparer, TransactionAccess,
     protocol::portal::{Portal, RunningStatement},
     utility::command::SchemaStatement,
 };
@@ -33,7 +33,7 @@ pub(crate) enum CreateAsOutcome {
 
 impl Session {
     /// Runs CREATE TABLE AS. `single` means that it is alone in its message and outside of a transaction.
-    pub(crate) fn create_as<'a>(
+    pub(crate) fn run_create_table_as<'a>(
         &'a mut self,
         create: &'a CreateTableAs,
         types: &'a [PgType],
@@ -45,11 +45,11 @@ impl Session {
             let is_temporary = false;
             self.transaction().admit_write("CREATE TABLE AS", is_temporary)?;
 
-            let is_execute = is_from_execute(create)?;
+            let is_execute = is_create_as_execute(create)?;
             let outcome = if is_execute && self.skip_if_exists(&create.table)? {
                 CreateAsOutcome::Nothing
             } else {
-                let (create, types, params) = self.resolve_execute(create, types, params).await?;
+                let (create, types, params) = self.inline_prepared_query(create, types, params).await?;
                 let is_view = false;
                 self.create_and_fill_table(&create, &types, &params, is_view).await?
             };
@@ -81,20 +81,21 @@ impl Session {
 
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
-            let (text, insert) = insert_command(create, &name)?;
+            let (text, insert) = build_fill_insert(create, &name)?;
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
         } else {
             CreateAsOutcome::Empty
         };
-        set_protection(&mut self.transaction(), saved_protection)?;
+        set_table_access_control(&mut self.transaction(), saved_protection)?;
 
         self.finish_result_table(create, name, is_view).await.map(|()| outcome)
     }
 
     /// Returns `true`, with a notice, if `table` exists and IF NOT EXISTS skips the statement. If it exists, fails with
-    /// 42P07 without that clause. This comes before [`Self::resolve_execute`], because arguments may have side effects.
+    /// 42P07 without that clause. This comes before [`Self::inline_prepared_query`], because arguments may have side
+    /// effects.
     pub(super) fn skip_if_exists(&mut self, table: &CreateTable) -> SqlResult<bool> {
-        let (name, exists) = self.view().resolve_new_name(table)?;
+        let (name, exists) = self.view().resolve_new_relation_name(table)?;
         if !exists {
             return Ok(false);
         }
@@ -113,7 +114,7 @@ impl Session {
 
     /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
     /// parameters.
-    pub(crate) async fn resolve_execute(
+    pub(crate) async fn inline_prepared_query(
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
@@ -138,9 +139,11 @@ impl Session {
         types: &[PgType],
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
-        let mut table =
-            CreateTable { columns: result_columns(&mut self.preparer(), create, types)?, ..create.table.clone() };
-        let (mut name, exists) = self.view().resolve_new_name(&table)?;
+        let mut table = CreateTable {
+            columns: result_column_definitions(&mut self.preparer(), create, types)?,
+            ..create.table.clone()
+        };
+        let (mut name, exists) = self.view().resolve_new_relation_name(&table)?;
         let final_name = &create.table.name.name;
 
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
@@ -157,7 +160,7 @@ impl Session {
         let is_created = self.outbox.notice_count() == notice_count;
         // Logical decoding must not see rows under a scratch name, nor those of a materialized view.
         if is_created && (is_view || may_hide) {
-            Box::pin(self.transaction().postpone_recording(&name)).await?;
+            Box::pin(self.transaction().postpone_change_recording(&name)).await?;
         }
         Ok(is_created.then_some(name))
     }
@@ -185,7 +188,7 @@ impl Session {
             let actions = vec![AlterAction::Rename(final_name.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.run_schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
-            Box::pin(self.transaction().resume_recording(table)).await?;
+            Box::pin(self.transaction().resume_change_recording(table)).await?;
         }
         Ok(())
     }
@@ -200,43 +203,43 @@ impl Session {
     ) -> SqlResult<u64> {
         let prepared = self.preparer().prepare_command(text, insert, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
-        self.start_portal(&mut portal, false).await?.inserted_rows()
+        self.start_portal(&mut portal, false).await?.inserted_row_count()
     }
 }
 
 /// Returns whether the statement is CREATE TABLE AS EXECUTE.
-pub(super) fn is_from_execute(create: &CreateTableAs) -> SqlResult<bool> {
+pub(super) fn is_create_as_execute(create: &CreateTableAs) -> SqlResult<bool> {
     let command = parse_one(&create.query)?;
     Ok(matches!(command, Command::Execute(_)))
 }
 
 /// Returns the text that the positions of the INSERT into `table` refer to, and that INSERT.
-pub(super) fn insert_command(create: &CreateTableAs, table: &RelationName) -> SqlResult<(String, Command)> {
+pub(super) fn build_fill_insert(create: &CreateTableAs, table: &RelationName) -> SqlResult<(String, Command)> {
     let insert = create.insert_statement(table)?;
     Ok((insert.source().0.to_owned(), Command::Rows(Some(Arc::new(insert)))))
 }
 
 /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
-/// if that had to be changed, for [`set_protection`].
+/// if that had to be changed, for [`set_table_access_control`].
 pub(crate) fn allow_owner_to_fill(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {
-    const REQUIRED_PRIVILEGES: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
+    const PRIVILEGES_TO_FILL: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
     let catalog = access.snapshot();
     let table = Securable::table(catalog.relation(name)?);
     let protection = Protection::clone(&catalog.protection(&table));
-    if catalog.held(protection.owner, &table).privileges & REQUIRED_PRIVILEGES == REQUIRED_PRIVILEGES {
+    if catalog.held(protection.owner, &table).privileges & PRIVILEGES_TO_FILL == PRIVILEGES_TO_FILL {
         return Ok(None);
     }
 
     // Without an ACL, the owner has all privileges.
-    set_protection(access, Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
+    set_table_access_control(access, Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
     Ok(Some((table, protection)))
 }
 
 /// Replaces the protection of a table that the transaction has already changed.
-pub(crate) fn set_protection(
+pub(crate) fn set_table_access_control(
     access: &mut TransactionAccess<'_>,
     change: Option<(Securable, Protection)>,
 ) -> SqlResult<()> {
@@ -250,15 +253,15 @@ pub(crate) fn set_protection(
 }
 
 /// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
-fn result_columns(
-    preparer: &mut Preparer<'_>,
+fn result_column_definitions(
+    preparer: &mut StatementPreparer<'_>,
     create: &CreateTableAs,
     types: &[PgType],
 ) -> SqlResult<Vec<ColumnDefinition>> {
     let query = parse_one(&create.query)
         .and_then(|query| preparer.prepare_command(create.query.clone(), without_key_plan(&query), types.to_vec()));
     let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
-    preparer.report_notices(&query, create.query_at as u32);
+    preparer.queue_analysis_notices(&query, create.query_at as u32);
 
     let collations = match query.plan.queries() {
         [only] => ddl::table::collation::of_result(only.catalog(), only.statement())?,

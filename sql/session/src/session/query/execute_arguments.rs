@@ -77,7 +77,7 @@ fn is_literal(expr: &Expr) -> bool {
 
 impl Session {
     /// Returns the values of the arguments if all are literals, which need neither a transaction nor a thread.
-    fn literal_arguments(&self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
+    fn eval_literal_arguments(&self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
         let session_snapshot = self.view().shared_session_snapshot();
         let statement = analyze_arguments(execute, types, &self.snapshot(), &session_snapshot)?;
         let targets = &statement.query().targets;
@@ -106,7 +106,7 @@ impl Session {
             let catalog = self.snapshot();
             let statement = analyze_arguments(execute, types, &catalog, &self.view().shared_session_snapshot())?;
             let query = CachedQuery::new(statement, execute.text.as_str().into(), &catalog)?;
-            if self.transaction().lock_query(&query)? {
+            if self.transaction().lock_query_tables(&query)? {
                 break query;
             }
         };
@@ -128,7 +128,7 @@ impl Session {
         execute: &ExecuteStatement,
     ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
         let ExecuteStatement { name, arguments, .. } = execute;
-        let prepared = self.preparer().prepared_statement(name)?;
+        let prepared = self.preparer().lookup_and_revalidate(name)?;
         let types = &prepared.plan.param_types;
 
         // As in PostgreSQL, a statement without parameters ignores any arguments.
@@ -140,7 +140,7 @@ impl Session {
                 .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
         }
 
-        let params = match self.literal_arguments(execute, types)? {
+        let params = match self.eval_literal_arguments(execute, types)? {
             Some(params) => params,
             None => self.eval_arguments(execute, types).boxed().await?,
         };

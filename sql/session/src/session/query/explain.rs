@@ -27,7 +27,7 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{allow_owner_to_fill, insert_command, is_from_execute, set_protection},
+    create_as::{allow_owner_to_fill, build_fill_insert, is_create_as_execute, set_table_access_control},
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -45,8 +45,8 @@ use crate::{
 /// The plan of one query, with the time and the round trips of its run.
 struct ExplainedQuery {
     plan: ExplainNode,
-    time: Duration,
-    trips: RoundTrips,
+    execution_time: Duration,
+    round_trips: RoundTrips,
 }
 
 impl Session {
@@ -58,7 +58,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let rows = self.explain_rows(explain, &outer.plan.param_types, &outer.params, single).await?;
+            let rows = self.explain_output_lines(explain, &outer.plan.param_types, &outer.params, single).await?;
             let column_type = explain.result_type().plain();
             let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
             let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
@@ -70,7 +70,7 @@ impl Session {
     }
 
     /// Runs an EXPLAIN inside a function. It shows an executor plan, because functions never use key plans.
-    pub(crate) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
+    pub(crate) async fn explain_in_function(&mut self, text: &str) -> SqlResult<Vec<String>> {
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
         if !explain.is_generic {
             check_no_parameters(text)?;
@@ -79,11 +79,11 @@ impl Session {
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = without_key_plan(&explain.inner.command);
         let commits = false;
-        self.explain_rows(&explain, &[], &[], commits).await
+        self.explain_output_lines(&explain, &[], &[], commits).await
     }
 
     /// Returns the output of an EXPLAIN. With `commits` it commits first, so that the commit's round trips count.
-    async fn explain_rows(
+    async fn explain_output_lines(
         &mut self,
         explain: &ExplainStatement,
         types: &[PgType],
@@ -139,7 +139,7 @@ impl Session {
         let start_time = self.gateway.config().clock.now();
         let prepared = self.preparer().prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
-        self.preparer().report_notices(&prepared, inner.at);
+        self.preparer().queue_analysis_notices(&prepared, inner.at);
 
         let portal = match &inner.command {
             Command::Execute(execute) => {
@@ -173,15 +173,15 @@ impl Session {
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
 
-        if is_from_execute(&create)? && self.skip_if_exists(&create.table)? {
+        if is_create_as_execute(&create)? && self.skip_if_exists(&create.table)? {
             return Ok(Vec::new());
         }
 
-        let (create, types, params) = self.resolve_execute(&create, types, params).await?;
+        let (create, types, params) = self.inline_prepared_query(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
 
-        let (_, exists) = self.view().resolve_new_name(&create.table)?;
+        let (_, exists) = self.view().resolve_new_relation_name(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner_statement(&inner, &types, &params, explain.options).await;
         }
@@ -189,7 +189,7 @@ impl Session {
         let name = self.create_result_table(&create, &types, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
-            let (sql, command) = insert_command(&create, &name)?;
+            let (sql, command) = build_fill_insert(&create, &name)?;
             inner.sql = sql;
             inner.command = command;
         }
@@ -198,7 +198,7 @@ impl Session {
         // The owner's privileges may have been revoked by default privileges, so grant them for the INSERT only.
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let queries = self.explain_inner_statement(&inner, &types, &params, options).await?;
-        set_protection(&mut self.transaction(), saved_protection)?;
+        set_table_access_control(&mut self.transaction(), saved_protection)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 
@@ -210,7 +210,7 @@ impl Session {
         start_time: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let is_autocommit = false;
-        let mut first_plan = self.lock_and_plan(&mut portal, is_autocommit).await?.plan;
+        let mut first_plan = self.lock_tables_and_plan(&mut portal, is_autocommit).await?.plan;
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
@@ -232,7 +232,7 @@ impl Session {
             _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
         };
 
-        let with_summary = |ExplainedQuery { plan, time, trips }| {
+        let with_summary = |ExplainedQuery { plan, execution_time: time, round_trips: trips }| {
             let summary = [
                 options.analyze.then(|| ("Total Round Trips", Property::from(trips.requests()))),
                 Some(("Planning Time", Property::Time(planning_time))),
@@ -282,7 +282,7 @@ impl Session {
         for node in &executor.state.instrumentation {
             trips.include(&node.round_trips);
             if let Some(top) = &node.columnar {
-                add_columnar_trips(&trips, top);
+                add_columnar_round_trips(&trips, top);
             }
         }
 
@@ -291,14 +291,15 @@ impl Session {
         let plan = self.with_runtime(query.statement().catalog(), scope, |host, runtime| {
             executor.describe_columnar_leaves(host, runtime)?;
             let regions = |ranges: &[KeyRange]| {
-                let lines = host.guard.block_on(region_lines(gateway.client(), &catalog, ranges, "range")).flatten();
+                let lines =
+                    host.statement_guard.block_on(region_lines(gateway.client(), &catalog, ranges, "range")).flatten();
                 lines.unwrap_or_else(|error| vec![format!("Regions unknown: {}", error.message)])
             };
             let instrumentation = &executor.state.instrumentation;
             Ok(PlanExplainer { plan: &plan, options, runtime, parameters, instrumentation, regions: &regions }
                 .explain())
         })?;
-        Ok(ExplainedQuery { plan, time, trips })
+        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips })
     }
 
     /// Explains a key plan (direct key accesses). With ANALYZE, also runs it and discards its rows.
@@ -316,7 +317,7 @@ impl Session {
         let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         if !options.analyze {
-            return Ok(ExplainedQuery { plan, time: Duration::ZERO, trips });
+            return Ok(ExplainedQuery { plan, execution_time: Duration::ZERO, round_trips: trips });
         }
 
         self.transaction.round_trips = Some(trips.clone());
@@ -334,7 +335,7 @@ impl Session {
         let time = time_since(&self.gateway, start_time);
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
-        Ok(ExplainedQuery { plan, time, trips })
+        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips })
     }
 }
 
@@ -346,12 +347,12 @@ pub(super) fn without_key_plan(command: &Command) -> Command {
     }
 }
 
-fn add_columnar_trips(total: &RoundTrips, operator: &ColumnarOperator) {
+fn add_columnar_round_trips(total: &RoundTrips, operator: &ColumnarOperator) {
     if let Some(trips) = &operator.trips {
         total.include(trips);
     }
     for input in &operator.inputs {
-        add_columnar_trips(total, input);
+        add_columnar_round_trips(total, input);
     }
 }
 

@@ -1,7 +1,8 @@
-//! One query or write in the executor, for the client or within another statement. All of this runs on the session's thread.
+//! One query or write in the executor, for the client or within another statement. All of this runs on the session's
+//! thread.
 //!
 //! ```text
-//!   lock_query ─► start_query ─► fetch_rows, fetch_rows, … ─► finish
+//!   lock_query_tables ─► start_query ─► fetch_rows, fetch_rows, … ─► finish
 //! ```
 
 pub(super) mod create_as;
@@ -36,7 +37,7 @@ use table::reader::{OpenFills, Reader};
 use super::{
     Session,
     host::{HostScope, SessionHost},
-    transaction::serializable::read_enum_definitions,
+    transaction::serializable::add_enums_to_read_set,
 };
 
 /// Options for running a query. By default it takes its own snapshot and is read to its end.
@@ -72,8 +73,8 @@ pub struct RunningQuery {
     new_table_txn: Option<Txn>,
     /// The newly created tables that this query and the statements enclosing it are writing to. `None` if this query
     /// does not write, or if the transaction has no such tables.
-    new_tables: Option<OpenFills>,
-    scope: CallScope,
+    new_tables_being_filled: Option<OpenFills>,
+    call_scope: CallScope,
     may_commit: bool,
     /// The number of rows returned so far.
     row_count: u64,
@@ -114,7 +115,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
                 let versions = RefCell::new(Vec::<(Table, u64)>::new());
                 let failure = RefCell::new(Ok(()));
                 let statistics = |table: &Table| {
-                    let load = || host.guard.block_on(gateway.statistics().of_table(table))?;
+                    let load = || host.statement_guard.block_on(gateway.statistics().of_table(table))?;
                     let statistics = match gateway.statistics().cached(table).map_or_else(load, Ok) {
                         Ok(statistics) => statistics,
                         Err(error) => {
@@ -213,8 +214,9 @@ impl Session {
         Ok(plan)
     }
 
-    /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is planned again.
-    fn plan_and_lock(
+    /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is
+    /// planned again.
+    fn plan_and_lock_partitions(
         &mut self,
         query: &mut Arc<CachedQuery>,
         parameters: &[Value],
@@ -249,10 +251,10 @@ impl Session {
         let mut query = Arc::clone(query);
         let plan = match options.plan.take() {
             Some(plan) => plan,
-            None => self.plan_and_lock(&mut query, &parameters, &options)?,
+            None => self.plan_and_lock_partitions(&mut query, &parameters, &options)?,
         };
 
-        self.transaction().check_query_access(&query)?;
+        self.transaction().check_query_access_mode(&query)?;
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
 
@@ -272,7 +274,7 @@ impl Session {
                 reader.main().read_ts().await?;
             }
             if !plan.scanned_enums.is_empty() {
-                Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
+                Box::pin(add_enums_to_read_set(reader.main(), &plan.scanned_enums)).await?;
             }
 
             // Tables that were rewritten after the snapshot must be read from their old storage.
@@ -298,8 +300,8 @@ impl Session {
             executor,
             reader,
             new_table_txn: filling,
-            new_tables: fills,
-            scope,
+            new_tables_being_filled: fills,
+            call_scope: scope,
             may_commit,
             row_count: 0,
             is_exhausted: false,
@@ -339,7 +341,9 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, new_tables: fills, scope, may_commit, .. } = self;
+        let RunningQuery {
+            query, executor, reader, new_tables_being_filled: fills, call_scope: scope, may_commit, ..
+        } = self;
         // Statements that the query's functions run must see its writes to new tables (`fills`), so put those into the
         // session meanwhile.
         let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));

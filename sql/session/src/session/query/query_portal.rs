@@ -28,7 +28,7 @@ use crate::{
         host::HostScope,
         protocol::{
             output::RowBuffer,
-            portal::{CommandTag, Portal, ResultForm, RowSource, RuleSelectRows, RunningStatement},
+            portal::{CommandTag, Portal, ResultForm, RowSource, RuleSelectDestination, RunningStatement},
         },
     },
 };
@@ -36,7 +36,7 @@ use crate::{
 /// The number of rows that the planner assumes a client will fetch from a cursor.
 const EXPECTED_CURSOR_ROWS: u64 = 1000;
 /// `pg_type.oid` of aclitem and of its array, which have no binary form.
-const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
+const ACLITEM_TYPE_OIDS: [u32; 2] = [1033, 1034];
 
 /// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
 pub(crate) struct ExecutorRowSource {
@@ -57,8 +57,9 @@ pub(crate) struct BoundPlan {
 }
 
 impl ExecutorRowSource {
-    /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO SCROLL.
-    pub(crate) fn of_cursor(
+    /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO
+    /// SCROLL.
+    pub(crate) fn for_cursor(
         query: Arc<CachedQuery>,
         mut running: RunningQuery,
         scroll: Option<bool>,
@@ -80,7 +81,7 @@ impl ExecutorRowSource {
     }
 
     /// Returns whether the cursor moves by running its query in either direction, instead of over stored rows.
-    fn is_reversible(&self) -> bool {
+    fn can_execute_backward(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.executor.is_reversible())
     }
 
@@ -97,7 +98,7 @@ impl ExecutorRowSource {
     /// Reads up to `left` rows from a cursor into `buffer`, backward if `left` is negative. Stops early if the buffer
     /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
     pub(crate) fn read_rows(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
-        if self.is_reversible() {
+        if self.can_execute_backward() {
             return self.read_rows_by_stepping_executor(session, left, buffer);
         }
 
@@ -178,7 +179,7 @@ impl ExecutorRowSource {
     /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
     /// over if the position is in the first half of the rows behind it.
     fn seek_backward(&mut self, session: &mut Session, position: u64, may_rewind: bool) -> SqlResult<()> {
-        if !self.is_reversible() {
+        if !self.can_execute_backward() {
             return self.rows.move_to(position);
         }
 
@@ -279,7 +280,7 @@ impl Portal {
 
     /// Returns whether the result of `statement` may reach the consumer as batches of the columnar engine. The text of
     /// some types, such as `regclass`, needs the session.
-    fn takes_batches(&self, statement: &QueryStatement) -> bool {
+    fn accepts_columnar_batches(&self, statement: &QueryStatement) -> bool {
         let mut fields = self.plan.fields.iter().flat_map(|fields| fields.iter());
         self.result_form != ResultForm::Rows
             && statement.is_streamed()
@@ -295,12 +296,12 @@ impl Portal {
 
 impl Session {
     /// Chooses the plan for a portal's parameter values. First checks the constraints of parameters with a domain type.
-    pub(crate) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
+    pub(crate) fn plan_for_parameters(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
 
         // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
-        self.transaction().propagate_read_only()?;
+        self.transaction().propagate_read_only_to_sequences()?;
         if statement.has_domain_parameters {
             let analysed = query.statement();
             let scope = HostScope { query: Some(query), ..HostScope::default() };
@@ -310,7 +311,7 @@ impl Session {
         }
 
         let demand = portal.expected_row_demand();
-        let takes_batches = portal.takes_batches(statement);
+        let takes_batches = portal.accepts_columnar_batches(statement);
         let options = QueryOptions { demand, takes_batches, ..QueryOptions::default() };
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
@@ -333,13 +334,13 @@ impl Session {
 
         // Rules can make several queries of one statement. The client gets the rows of at most one of them.
         let mut shown_index = statement.main.filter(|_| portal.plan.fields.is_some());
-        if !matches!(portal.rule_rows, RuleSelectRows::Discarded)
+        if !matches!(portal.rule_rows, RuleSelectDestination::Discarded)
             && let Some((index, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
-            result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+            result.row_shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
             shown_index = Some(index);
-            portal.rule_rows = RuleSelectRows::Returned(fields);
+            portal.rule_rows = RuleSelectDestination::Returned(fields);
         }
 
         let BoundPlan { mut parameters, mut plan } = bound;
@@ -364,8 +365,8 @@ impl Session {
             if statement.is_streamed() {
                 if is_paged {
                     running.pin_snapshot(self)?;
-                } else if portal.takes_batches(statement) {
-                    self.start_batches(&mut running, portal)?;
+                } else if portal.accepts_columnar_batches(statement) {
+                    self.start_columnar_query(&mut running, portal)?;
                 }
                 streamed_query = Some(running);
                 portal.is_streaming = true;
@@ -375,7 +376,7 @@ impl Session {
             // Any other query runs to its end now, and its rows are stored.
             let writes = &mut running.executor.state.writes;
             writes.commit_follows = single && !is_retry && statement.queries.len() == 1;
-            writes.is_repeatable = writes.commit_follows && self.transaction.is_repeatable(portal);
+            writes.is_repeatable = writes.commit_follows && self.transaction.is_portal_retry_safe(portal);
 
             let is_main = statement.main == Some(index);
             let keeps_rows = shown_index == Some(index);
@@ -392,14 +393,14 @@ impl Session {
         }
 
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
-        let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_command_tag(write_kind?, count)));
+        let tag = statement.tag.map(str::to_owned).or_else(|| Some(dml_command_tag(write_kind?, count)));
         result.tag = tag.map_or(CommandTag::Select, CommandTag::Fixed);
 
         if let Some(query) = shown_index.and_then(|index| statement.queries.get(index)) {
             let query = Arc::clone(query);
             let space = &self.transaction.cumulative.spill;
             let source = match (streamed_query, portal.cursor) {
-                (Some(running), Some(cursor)) => ExecutorRowSource::of_cursor(query, running, cursor.scroll, space),
+                (Some(running), Some(cursor)) => ExecutorRowSource::for_cursor(query, running, cursor.scroll, space),
                 (running, _) => ExecutorRowSource { query, running, rows, scan: None },
             };
             result.source = RowSource::Query(Box::new(source));
@@ -413,7 +414,7 @@ impl Session {
     }
 
     /// Starts a query on the columnar engine, if its plan is one columnar block.
-    fn start_batches(&mut self, running: &mut RunningQuery, portal: &mut Portal) -> SqlResult<()> {
+    fn start_columnar_query(&mut self, running: &mut RunningQuery, portal: &mut Portal) -> SqlResult<()> {
         // Files that are written in parallel have no order.
         if !running.query.statement().query().sort.is_empty() {
             portal.result_form = ResultForm::Batches;
@@ -441,7 +442,11 @@ impl Session {
                 running.is_drained = true;
                 return Ok(());
             };
-            running.ready_batches.push_back(RowBatch::from_columns(batch, types, running.shape.settings.clone()));
+            running.ready_batches.push_back(RowBatch::from_record_batch(
+                batch,
+                types,
+                running.row_shape.settings.clone(),
+            ));
             return Ok(());
         }
 
@@ -450,12 +455,17 @@ impl Session {
         source.read_rows(self, &mut max_rows.map_or(i64::MAX, |max_rows| max_rows as i64), &mut buffer)?;
         // A function of the query may have changed an output format, such as TimeZone.
         if self.settings.generation != generation {
-            running.shape = self.settings.with_current_formats(&running.shape);
+            running.row_shape = self.settings.shape_with_current_formats(&running.row_shape);
         }
 
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
-            running.ready_batches.push_back(self.build_row_batch(&source.query, buffer, &running.shape, formats)?);
+            running.ready_batches.push_back(self.build_row_batch(
+                &source.query,
+                buffer,
+                &running.row_shape,
+                formats,
+            )?);
         }
         Ok(())
     }
@@ -494,7 +504,7 @@ impl Session {
                     datums.push(match value {
                         Value::Null => Datum::Null,
                         value if is_plain(column) => values::datum(value, *column)?,
-                        value if !is_binary || ACLITEM_TYPES.contains(&oid) => {
+                        value if !is_binary || ACLITEM_TYPE_OIDS.contains(&oid) => {
                             Datum::text(runtime.output(oid, &value)?)
                         }
                         value if column.pg_type.is_shown() => {
@@ -517,7 +527,7 @@ impl TransactionAccess<'_> {
     }
 }
 
-fn write_command_tag(kind: WriteKind, count: u64) -> String {
+fn dml_command_tag(kind: WriteKind, count: u64) -> String {
     match kind {
         WriteKind::Insert => format!("INSERT 0 {count}"),
         WriteKind::Delete => format!("DELETE {count}"),

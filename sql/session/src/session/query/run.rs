@@ -28,7 +28,7 @@ use crate::{
     plan::{ConstraintChecks, PlanKind, StatementPlan},
     session::{
         Session, Step, TransactionAccess,
-        functions::cumulative_statistics::count_statement,
+        functions::cumulative_statistics::record_in_pg_stat_statements,
         protocol::{
             portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
             step::{RowBatch, RowShape},
@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// Maximum retries of a single statement after conflicts, before the error goes to the client.
-pub(crate) const MAX_RETRIES: u32 = 100;
+pub(crate) const MAX_STATEMENT_RETRIES: u32 = 100;
 /// First pause before a retry; it doubles up to [`MAX_RETRY_BACKOFF`].
 pub(crate) const INITIAL_RETRY_BACKOFF: Duration = Duration::from_micros(500);
 /// Maximum retries after conflicts for multi-step DDL, such as CREATE TABLE AS, outside of a transaction block.
@@ -49,7 +49,7 @@ pub(crate) const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The number of rows after which a simple range scan moves from the async task to the session's dedicated thread.
 /// There, admission control limits its CPU use.
-const LONG_SCAN_ROWS: u64 = 2048;
+const LONG_SCAN_THRESHOLD_ROWS: u64 = 2048;
 
 /// Runs `work`, and interrupts it on a cancel request or a timeout. The returned future does not borrow the session,
 /// because a session is not `Sync`.
@@ -98,22 +98,22 @@ impl Session {
         portal.started = is_counted.then(|| (self.gateway.config().clock.now(), PathMark::now()));
 
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
-            return self.run_rows_statement(portal, last).await;
+            return self.run_query_or_dml(portal, last).await;
         }
 
         // A command of several steps that is its own transaction runs again after a conflict.
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
-        let checkpoint = (single && has_steps).then(|| Box::new(self.checkpoint()));
+        let checkpoint = (single && has_steps).then(|| Box::new(self.retry_checkpoint()));
         let mut retries = 0;
         loop {
-            match (self.start_command(portal, single).await, &checkpoint) {
+            match (self.run_utility_with_event_triggers(portal, single).await, &checkpoint) {
                 (Err(error), Some(checkpoint))
                     if self.transaction.may_retry(&error) && retries < MAX_MULTI_STEP_DDL_RETRIES =>
                 {
                     retries += 1;
-                    self.rewind(checkpoint);
+                    self.roll_back_for_retry(checkpoint);
                 }
                 (Err(error), _) => {
                     // Hide the row values in the error that the user may not read.
@@ -127,7 +127,7 @@ impl Session {
     }
 
     /// Runs a statement that is neither a query nor DML, and the event triggers that it fires.
-    pub(crate) fn start_command<'a>(
+    pub(crate) fn run_utility_with_event_triggers<'a>(
         &'a mut self,
         portal: &'a mut Portal,
         single: bool,
@@ -135,12 +135,12 @@ impl Session {
         if may_fire_event_triggers(&mut self.transaction(), portal) {
             Box::pin(self.run_with_event_triggers(portal, single))
         } else {
-            self.run_command(portal, single)
+            self.run_utility_statement(portal, single)
         }
     }
 
     /// Runs a statement that is neither a query nor DML.
-    pub(crate) fn run_command<'a>(
+    pub(crate) fn run_utility_statement<'a>(
         &'a mut self,
         portal: &'a mut Portal,
         single: bool,
@@ -164,14 +164,16 @@ impl Session {
                 },
                 PlanKind::Execute(execute) => Box::pin(self.execute_prepared(&execute, portal, single)).await,
                 PlanKind::Control(statement) => match portal.plan.as_of.clone() {
-                    None => Box::pin(self.run_control(&statement, single)).await,
-                    Some(as_of_time) => Box::pin(self.run_control_as_of(&statement, single, &as_of_time)).await,
+                    None => Box::pin(self.run_control_statement(&statement, single)).await,
+                    Some(as_of_time) => {
+                        Box::pin(self.run_as_of_transaction_statement(&statement, single, &as_of_time)).await
+                    }
                 },
                 PlanKind::Define(tag) => {
                     Box::pin(self.run_schema_change(SchemaStatement::Define(sql, tag), single)).await
                 }
                 PlanKind::CreateAs(create) => {
-                    self.create_as(&create, &portal.plan.param_types, &portal.params, single).await
+                    self.run_create_table_as(&create, &portal.plan.param_types, &portal.params, single).await
                 }
                 PlanKind::Copy(copy) => self.start_copy(&copy, single).await,
                 PlanKind::Declare(declare) => {
@@ -180,8 +182,8 @@ impl Session {
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
-                    let running = self.preparer().prepare_named(&prepare, &portal.prepared)?;
-                    Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| running)
+                    let running = self.preparer().run_prepare(&prepare, &portal.prepared)?;
+                    Box::pin(self.lock_tables_after_prepare(&prepare.name)).await.map(|()| running)
                 }
                 PlanKind::Fetch(fetch) => {
                     let started = self.run_fetch(&fetch);
@@ -198,7 +200,7 @@ impl Session {
     /// 0.
     pub fn run_utility<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, SqlResult<u64>> {
         Box::pin(async move {
-            let classified = crate::session::utility::classify(text, &self.backend.database.name)?;
+            let classified = crate::session::utility::parse_and_classify(text, &self.backend.database.name)?;
             let prepared = self.preparer().prepare_classified(text.to_owned(), classified, Vec::new())?;
             if let count @ 1.. = prepared.plan.param_types.len() {
                 return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
@@ -213,7 +215,7 @@ impl Session {
             }
 
             // Of the transaction statements, a function may run only those that set modes or import a snapshot.
-            let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
+            let is_repeatable = crate::session::transaction::retry::is_retry_safe_command(&prepared.plan.kind);
             if let PlanKind::Control(statement) = &prepared.plan.kind
                 && matches!(&**statement, ControlStatement::Transaction(_))
                 && !is_repeatable
@@ -226,19 +228,21 @@ impl Session {
             // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.transaction.has_lasting_effect |= !is_repeatable;
             let is_autocommit = false;
-            let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit).await?;
-            Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+            let running = self
+                .run_utility_with_event_triggers(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit)
+                .await?;
+            Ok(running.command_tag_text().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
         })
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
-    async fn run_rows_statement(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    async fn run_query_or_dml(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
-        let checkpoint = single.then(|| self.checkpoint());
+        let checkpoint = single.then(|| self.retry_checkpoint());
         let mut retries = 0;
         let mut pause = INITIAL_RETRY_BACKOFF;
         loop {
-            let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
+            let error = match self.attempt_query_or_dml(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
@@ -250,7 +254,9 @@ impl Session {
             let may_retry = self.transaction.may_retry(&error)
                 || (is_outcome_unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
-                Some(checkpoint) if is_stale || (may_retry && retries < MAX_RETRIES) => self.rewind(checkpoint),
+                Some(checkpoint) if is_stale || (may_retry && retries < MAX_STATEMENT_RETRIES) => {
+                    self.roll_back_for_retry(checkpoint)
+                }
                 _ => {
                     self.abort_after_error(single);
                     return Err(error);
@@ -275,7 +281,7 @@ impl Session {
 
     /// Makes one attempt to run a query or DML statement. `is_retry` is true for a retry after a conflict. A retry
     /// locks the rows that it changes.
-    async fn attempt_rows_statement(
+    async fn attempt_query_or_dml(
         &mut self,
         portal: &mut Portal,
         single: bool,
@@ -289,7 +295,7 @@ impl Session {
             run_interruptible(self, lease).await?;
         }
 
-        let bound = self.lock_and_plan(portal, single).await?;
+        let bound = self.lock_tables_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
 
         if let Some(as_of_time) = &plan.as_of {
@@ -306,9 +312,9 @@ impl Session {
         }
 
         // A speculative run reads rows that may be stale, and validates them afterwards in one step.
-        let speculation = if is_retry { None } else { self.admit_speculation(portal, &bound, single) };
+        let speculation = if is_retry { None } else { self.statement_hash_if_speculating(portal, &bound, single) };
         let mut started = match speculation {
-            Some(hash) => self.speculate(hash, portal, bound, single).await,
+            Some(hash) => self.run_speculatively(hash, portal, bound, single).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
         };
 
@@ -321,14 +327,14 @@ impl Session {
         let mut running = match started {
             Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
-                self.start_without_key_plan(portal, single)?
+                self.fall_back_to_executor(portal, single)?
             }
             other => other?,
         };
 
         running.is_autocommit = single;
         // An autocommit statement that has nothing left to read commits before the client sees any result.
-        if single && !running.is_reading() && self.transaction.as_open_mut().is_some() {
+        if single && !running.has_rows_to_read() && self.transaction.as_open_mut().is_some() {
             self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
@@ -351,16 +357,16 @@ impl Session {
     }
 
     /// Reruns in the executor a read that the fast path for key lookups could not handle.
-    fn start_without_key_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
+    fn fall_back_to_executor(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let catalog = self.snapshot();
-        self.preparer().replace_key_plan(portal, &catalog)?;
+        self.preparer().replan_for_executor(portal, &catalog)?;
         portal.plan.check_privileges()?;
 
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {
             return Err(SqlError::internal("a key plan was kept"));
         };
-        let bound = self.bind_plan(statement, portal)?;
+        let bound = self.plan_for_parameters(statement, portal)?;
         // Like a retry, this run does not count on an immediate commit.
         let is_retry = true;
         self.start_in_executor(statement, portal, bound, single, is_retry)
@@ -374,7 +380,7 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        self.transaction().check_plan_access(plan)?;
+        self.transaction().check_key_plan_access_mode(plan)?;
         let reads_newest = single && plan.as_of.is_none() && !self.ensure_open_transaction()?.reads_nearest;
         if reads_newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
@@ -393,13 +399,15 @@ impl Session {
         let locking = match &plan.kind {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
-            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(access.row_locking(&portal.prepared.sql)?),
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => {
+                Some(access.row_lock_options(&portal.prepared.sql)?)
+            }
             // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
             PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
-                Some(access.row_locking(&portal.prepared.sql)?)
+                Some(access.row_lock_options(&portal.prepared.sql)?)
             }
             _ if !single || is_retry || plan.constraint_checks == ConstraintChecks::Keys => {
-                Some(access.row_locking(&portal.prepared.sql)?)
+                Some(access.row_lock_options(&portal.prepared.sql)?)
             }
             _ => None,
         };
@@ -414,7 +422,7 @@ impl Session {
 
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
-    pub(crate) async fn lock_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+    pub(crate) async fn lock_tables_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty()
@@ -425,13 +433,13 @@ impl Session {
 
         let mut bound = BoundPlan::default();
         loop {
-            let (catalog, mut outcome) = self.preparer().revalidate_and_lock(portal)?;
+            let (catalog, mut outcome) = self.preparer().revalidate_and_lock_tables(portal)?;
             // Which partitions need locks is known only from the plan.
             if outcome == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
                 thread::enter().await?;
-                bound = self.bind_plan(&statement, portal)?;
+                bound = self.plan_for_parameters(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
                     outcome = self.transaction.try_fast_path_lock(
                         &plan.locks,
@@ -450,17 +458,17 @@ impl Session {
                     break;
                 }
                 FenceOutcome::Stale => {
-                    self.transaction().rebase();
+                    self.transaction().rebase_schema_changes();
                     continue;
                 }
                 FenceOutcome::Blocked(table, mode) => (table, mode),
             };
 
             if !single {
-                self.transaction().snapshot_before_wait().await?;
+                self.transaction().take_snapshot_before_lock_wait().await?;
             }
-            let lock_request = self.settings.lock_request(&portal.prepared.sql);
-            self.transaction().wait_for_table(table, mode, &lock_request).await?;
+            let lock_request = self.settings.table_lock_request(&portal.prepared.sql);
+            self.transaction().wait_for_table_lock(table, mode, &lock_request).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
@@ -478,7 +486,7 @@ impl Session {
 
     /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
     /// statement names. If that fails, the prepared statement is removed.
-    async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
+    async fn lock_tables_after_prepare(&mut self, name: &str) -> SqlResult<()> {
         let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
             return Ok(());
         };
@@ -561,7 +569,7 @@ impl Session {
                         running.ready_batches.push_front(rest);
                     }
                 }
-                running.sent_rows += batch.len() as u64;
+                running.sent_row_count += batch.len() as u64;
                 return Ok(Some(Step::Rows(batch)));
             }
 
@@ -586,7 +594,7 @@ impl Session {
     }
 
     /// Queues the next batch of a key plan's scan for the client. Returns false if no such scan is running.
-    pub(super) async fn fetch_key_rows(&mut self, running: &mut RunningStatement) -> SqlResult<bool> {
+    pub(super) async fn fetch_key_plan_rows(&mut self, running: &mut RunningStatement) -> SqlResult<bool> {
         let page = match &mut running.source {
             RowSource::Range(range) => run_interruptible(self, range.next()).await?,
             RowSource::Index(index) => run_interruptible(self, index.next()).await?.map(keyrun::RangePage::Computed),
@@ -595,10 +603,10 @@ impl Session {
 
         // The rows may reach the client only if their table's definition was still current after the read.
         self.transaction.check_schema_current(&self.catalog)?;
-        let shape = Arc::clone(&running.shape);
+        let shape = Arc::clone(&running.row_shape);
         let batches = &mut running.ready_batches;
         match page {
-            Some(keyrun::RangePage::Stored(rows)) => batches.push_back(RowBatch::from_stored(shape, rows)),
+            Some(keyrun::RangePage::Stored(rows)) => batches.push_back(RowBatch::from_stored_rows(shape, rows)),
             Some(keyrun::RangePage::Computed(rows)) => {
                 batches.push_back(RowBatch::from_datums(shape, rows.count, rows.datums))
             }
@@ -616,7 +624,7 @@ impl Session {
         Box::pin(async move {
             let PortalState::Running(running) = &mut portal.progress else { return Ok(None) };
             // A long scan moves to the session's dedicated thread, where admission control limits its CPU use.
-            if running.sent_rows >= LONG_SCAN_ROWS
+            if running.sent_row_count >= LONG_SCAN_THRESHOLD_ROWS
                 && matches!(running.source, RowSource::Range(_) | RowSource::Index(_))
             {
                 thread::enter().await?;
@@ -629,7 +637,7 @@ impl Session {
                     thread::enter().await?;
                     let fetch_outcome = self
                         .fetch_batch(running, max_rows, &portal.formats)
-                        .and_then(|()| self.advance_cursor(running, &portal.formats));
+                        .and_then(|()| self.continue_fetch(running, &portal.formats));
 
                     // A statement that may not go on at once gives back its unused sequence values.
                     let pauses = fetch_outcome.is_err() || running.is_drained || max_rows.is_some();
@@ -640,11 +648,11 @@ impl Session {
                     follow_up?;
                 }
                 RowSource::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
-                RowSource::Range(_) | RowSource::Index(_) => _ = self.fetch_key_rows(running).await?,
+                RowSource::Range(_) | RowSource::Index(_) => _ = self.fetch_key_plan_rows(running).await?,
                 RowSource::CopyOut(copy) => {
                     let step = copy.next_step(self).await?;
                     if step.is_none() {
-                        running.tag = CommandTag::Fixed(format!("COPY {}", copy.count()));
+                        running.tag = CommandTag::Fixed(format!("COPY {}", copy.row_count()));
                         running.source = RowSource::Nothing;
                     }
                     return Ok(step);
@@ -659,13 +667,13 @@ impl Session {
         let PortalState::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
-        let tag = running.tag();
+        let tag = running.command_tag_text();
         let single = running.is_autocommit;
         match portal.cursor {
             // A cursor stays open, because a later FETCH may move back.
             Some(_) => {
                 running.is_drained = false;
-                running.sent_rows = 0;
+                running.sent_row_count = 0;
             }
             None => portal.progress = PortalState::Done(tag.clone().unwrap_or_default()),
         }
@@ -676,7 +684,7 @@ impl Session {
         }
 
         if let (Some(started), Some(tag)) = (portal.started, &tag) {
-            count_statement(&self.view(), &portal.prepared.sql, tag, started);
+            record_in_pg_stat_statements(&self.view(), &portal.prepared.sql, tag, started);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }
@@ -736,7 +744,7 @@ fn run_key_plan<'a>(
         let (mut reader, filling) = access.reader().await?;
         access.make_readable(&statement.tables, &mut reader).await?;
         let now_us = access.ensure_open()?.now_us;
-        let settings = access.view().settings_at(now_us);
+        let settings = access.view().format_settings_at(now_us);
 
         let may_read_newest = !access.ensure_open()?.isolation.keeps_snapshot() && !reader.main().is_historical();
         let work = ExecutionState {

@@ -17,7 +17,12 @@ use crate::{
 
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
-    pub(super) fn admit_speculation(&mut self, portal: &Portal, bound: &BoundPlan, single: bool) -> Option<u64> {
+    pub(super) fn statement_hash_if_speculating(
+        &mut self,
+        portal: &Portal,
+        bound: &BoundPlan,
+        single: bool,
+    ) -> Option<u64> {
         // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes, and reads
         // of current data in a block, under READ COMMITTED and without uncommitted DDL.
         let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
@@ -40,7 +45,7 @@ impl Session {
     }
 
     /// Runs a statement to its end. If the speculation fails, starts it again in the ordinary way.
-    pub(super) fn speculate<'a>(
+    pub(super) fn run_speculatively<'a>(
         &'a mut self,
         hash: u64,
         portal: &'a mut Portal,
@@ -50,13 +55,13 @@ impl Session {
         Box::pin(async move {
             let is_whole_txn = single && self.ensure_open_transaction()?.txn.is_none();
             self.transaction().begin_without_snapshot()?;
-            let txn = self.transaction().locking_txn().await?;
+            let txn = self.transaction().kv_txn_for_locks().await?;
             let Some(speculation) = txn.speculate(hash) else {
                 return self.start_plan(portal, bound, single, false).await;
             };
 
             // Note all that a failed speculation must restore.
-            let checkpoint = self.checkpoint();
+            let checkpoint = self.retry_checkpoint();
             let deferred = self.ensure_open_transaction()?.deferred.lock().place();
             let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
             let counters = Arc::clone(&self.transaction.cumulative.counters);
@@ -73,9 +78,9 @@ impl Session {
                 // read.
                 let is_retry = true;
                 let mut running = self.start_plan(portal, bound.clone(), single, is_retry).await?;
-                while self.fetch_key_rows(&mut running).await? {}
+                while self.fetch_key_plan_rows(&mut running).await? {}
                 if is_whole_txn {
-                    self.check_deferred("COMMIT", true).await?;
+                    self.check_deferred_constraints("COMMIT", true).await?;
                 }
                 Ok(running)
             }
@@ -83,7 +88,7 @@ impl Session {
             self.deadline = deadline;
 
             // Any error may come from a stale row. The ordinary run meets a real one again.
-            if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
+            if let Some(running) = result.ok().filter(|running| !running.has_rows_to_read()) {
                 // Keep the result only if both the rows read and the sequence values drawn prove valid.
                 let validation = join(speculation.validate(is_whole_txn), draws.validate());
                 if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
@@ -97,7 +102,7 @@ impl Session {
             speculation.undo().await?;
             draws.undo();
             counters.discard_subtransaction();
-            self.discard_notices(&checkpoint);
+            self.discard_notices_since(&checkpoint);
             self.transaction.nextval_calls = 0;
             let open = self.ensure_open_transaction()?;
             open.deferred.lock().roll_back_to(&deferred);

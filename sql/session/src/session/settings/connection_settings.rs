@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::values::parse_timeout;
 
 /// The names of the settings in [`ConnectionSettings`].
-pub(crate) const NAMES: [&str; 5] = [
+pub(crate) const CONNECTION_SETTING_NAMES: [&str; 5] = [
     "tcp_keepalives_idle",
     "tcp_keepalives_interval",
     "tcp_keepalives_count",
@@ -31,7 +31,7 @@ pub struct ConnectionSettings {
 impl ConnectionSettings {
     /// Parses the settings. `show` returns the value of a named setting, formatted as by SHOW.
     pub(crate) fn parse<'a>(show: impl Fn(&str) -> &'a str) -> Self {
-        let [idle, interval, count, user_timeout, check_interval] = NAMES.map(show);
+        let [idle, interval, count, user_timeout, check_interval] = CONNECTION_SETTING_NAMES.map(show);
         let number = |value: &str| value.parse::<u32>().unwrap_or_default();
         ConnectionSettings {
             keepalive_idle: Duration::from_secs(number(idle).into()),

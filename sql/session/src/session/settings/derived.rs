@@ -14,12 +14,12 @@ use crate::{
 
 impl Settings {
     /// Returns the session state that determines which cached statements this session may use.
-    pub(crate) fn cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
-        CacheScope { catalog, settings_key: &self.analysis_key, format: &self.format }
+    pub(crate) fn plan_cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
+        CacheScope { catalog, settings_key: &self.plan_cache_key, format: &self.format }
     }
 
     /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
-    pub(crate) fn with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+    pub(crate) fn shape_with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.format.clone() })
     }
 
@@ -29,7 +29,7 @@ impl Settings {
     }
 
     /// Returns the options with which the statement `sql` requests table locks.
-    pub(crate) fn lock_request(&self, sql: &str) -> TableLockRequest {
+    pub(crate) fn table_lock_request(&self, sql: &str) -> TableLockRequest {
         TableLockRequest { wait: true, timeout: self.parsed.lock_timeout, label: locking::label(sql) }
     }
 }

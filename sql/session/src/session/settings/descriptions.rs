@@ -41,7 +41,7 @@ static FLAGS: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
 });
 
 /// Returns a setting's flags, as `pg_settings_get_flags` lists them.
-pub(crate) fn flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<> {
+pub(crate) fn guc_flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<> {
     FLAGS.get(name.to_lowercase().as_str()).into_iter().flatten().copied()
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn short_description(name: &str) -> Option<&'static str> {
 }
 
 /// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
-const UNITS: [(&str, f64); 13] = [
+const SETTING_UNITS: [(&str, f64); 13] = [
     ("B", 1.0),
     ("kB", 1024.0),
     ("8kB", 8192.0),
@@ -74,7 +74,7 @@ const UNITS: [(&str, f64); 13] = [
 
 /// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
 pub(crate) fn convert_to_unit(value: &str, unit: &str) -> String {
-    let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map(|(_, size)| size);
+    let size = |unit: &str| SETTING_UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map(|(_, size)| size);
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
     let value_unit = value[digits.len()..].trim();
     let setting_unit = size(unit);
@@ -88,24 +88,25 @@ pub(crate) fn convert_to_unit(value: &str, unit: &str) -> String {
 
 /// Returns a setting's `pg_settings.context`, which says who may change it and when. Returns an empty string for a
 /// setting that PostgreSQL does not have.
-pub(crate) fn context_of(name: &str) -> &'static str {
+pub(crate) fn guc_context_of(name: &str) -> &'static str {
     DESCRIBED.get(&name.to_lowercase()).map_or("", |description| description.rest[0].1)
 }
 
 /// The units in which SHOW prints amounts of memory and of time, greatest first.
-const SHOWN_UNITS: [&[&str]; 2] = [&["TB", "GB", "MB", "kB", "B"], &["d", "h", "min", "s", "ms", "us"]];
+const DISPLAY_UNITS: [&[&str]; 2] = [&["TB", "GB", "MB", "kB", "B"], &["d", "h", "min", "s", "ms", "us"]];
 
 /// Returns a valid number with an optional unit as SHOW prints it: in the greatest unit that divides it. Returns the
 /// value of a setting that is no number as it is. Fails with 22023 for a number outside of the setting's range.
-pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
+pub(crate) fn format_with_largest_unit(name: &str, value: &str) -> SqlResult<String> {
     let description =
         DESCRIBED.get(&name.to_lowercase()).filter(|description| matches!(description.vartype, "integer" | "real"));
     let Some(description) = description else { return Ok(value.to_owned()) };
 
     let invalid = |message: String| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message);
-    let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map_or(1.0, |(_, size)| *size);
+    let size =
+        |unit: &str| SETTING_UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map_or(1.0, |(_, size)| *size);
     // The units of the same kind as the setting's own. A setting in pages, `8kB`, has those of memory.
-    let family = SHOWN_UNITS.into_iter().find(|units| units.contains(&description.unit.trim_start_matches('8')));
+    let family = DISPLAY_UNITS.into_iter().find(|units| units.contains(&description.unit.trim_start_matches('8')));
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
     let number = match (digits.parse::<f64>(), value[digits.len()..].trim()) {
         (Ok(number), "") => number,
@@ -156,8 +157,10 @@ mod tests {
             ("log_temp_files", "-1", "-1"),
             ("random_page_cost", "1.10", "1.1"),
         ] {
-            assert_eq!(canonical_amount(name, value).unwrap(), shown);
+            assert_eq!(format_with_largest_unit(name, value).unwrap(), shown);
         }
-        assert!(canonical_amount("work_mem", "1").is_err() && canonical_amount("work_mem", "5s").is_err());
+        assert!(
+            format_with_largest_unit("work_mem", "1").is_err() && format_with_largest_unit("work_mem", "5s").is_err()
+        );
     }
 }

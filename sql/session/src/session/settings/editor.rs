@@ -7,11 +7,11 @@ use gateway::config::{ClientAccess, Startup};
 use pg::settings::SetStatement;
 
 use super::{
-    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH_CONFIG_SETTING, default_of_ignored, descriptions::flags_of,
-    identity::text_search_configuration, identity_setting, ignored_settings::parse_bool, start_options,
-    values::parse_seed,
+    SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING,
+    descriptions::guc_flags_of, identity::resolve_text_search_config, identity_setting, ignored_setting_default,
+    ignored_settings::parse_bool, start_options, values::parse_seed,
 };
-use crate::session::{SettingsEditor, functions::is_transaction_mode, transaction};
+use crate::session::{SettingsEditor, functions::is_transaction_mode_setting, transaction};
 
 impl SettingsEditor<'_> {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
@@ -22,7 +22,7 @@ impl SettingsEditor<'_> {
         }
         // Resetting the session's authorization makes the login role its user.
         let is_local = false;
-        self.assign_setting(SESSION_AUTHORIZATION, None, is_local)?;
+        self.assign_setting(SESSION_AUTHORIZATION_SETTING, None, is_local)?;
 
         let roles = self.snapshot().roles().clone();
         let mut sources = BTreeMap::new();
@@ -59,7 +59,7 @@ impl SettingsEditor<'_> {
 
     /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
     pub(crate) fn reload_system_settings(&mut self) {
-        if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
+        if let Some(changes) = self.settings.apply_alter_system_values(self.catalog.current().roles()) {
             self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
             self.name_resolution.schema_changes += 1;
@@ -77,10 +77,10 @@ impl SettingsEditor<'_> {
         }
 
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
-            (Some(name), None) if flags_of(name).any(|flag| flag == "NO_RESET") => {
+            (Some(name), None) if guc_flags_of(name).any(|flag| flag == "NO_RESET") => {
                 Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("parameter \"{name}\" cannot be reset")))
             }
-            (Some(name), Some(value)) if is_transaction_mode(name) => {
+            (Some(name), Some(value)) if is_transaction_mode_setting(name) => {
                 let applies = self.transaction.in_block()
                     || self.transaction.is_in_function()
                     || transaction::in_implicit_block(self.backend);
@@ -108,19 +108,19 @@ impl SettingsEditor<'_> {
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        self.view().check_setting(name, self.settings.session_roles().user)?;
+        self.view().check_may_change_setting(name, self.settings.session_roles().user)?;
 
         // A text search configuration is stored under its qualified name, so that a later search path cannot change it.
         let configuration = match value {
             Some(value) if name.eq_ignore_ascii_case(TEXT_SEARCH_CONFIG_SETTING) => {
-                Some(text_search_configuration(&self.snapshot(), value)?)
+                Some(resolve_text_search_config(&self.snapshot(), value)?)
             }
             _ => None,
         };
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
 
-        if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
-            self.transaction.set_seed(parse_seed(value)?)?;
+        if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED_SETTING)) {
+            self.transaction.set_random_seed(parse_seed(value)?)?;
         }
 
         // A plain SET inside a function outlasts that function's own SET clause for the same name.
@@ -128,7 +128,7 @@ impl SettingsEditor<'_> {
             self.settings.keep_after_function_exit(name);
         }
         if let Some(value) = value {
-            self.note_ignored_setting(name, value);
+            self.notify_if_setting_ignored(name, value);
         }
         Ok(())
     }
@@ -137,11 +137,11 @@ impl SettingsEditor<'_> {
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = identity_setting(name);
         // Save the old values first, so that a rollback can restore them.
-        self.transaction.save_settings(self.settings);
+        self.transaction.save_settings_for_rollback(self.settings);
 
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
-                let identity = self.view().new_identity(setting, value)?;
+                let identity = self.view().identity_after_set_role(setting, value)?;
                 self.settings.switch_identity(identity, self.snapshot().roles())
             }
             (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
@@ -149,22 +149,22 @@ impl SettingsEditor<'_> {
         };
 
         self.outbox.add_parameter_changes(changes);
-        self.transaction.update_timer(self.settings, self.gateway, self.backend);
+        self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         // Names may resolve differently under another role or search path.
-        if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
+        if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH_SETTING) {
             self.name_resolution.schema_changes += 1;
         }
 
         // Unlike SET LOCAL, a plain SET is also part of the values that remain after COMMIT.
         if !local {
-            self.transaction.record_setting(name, self.settings);
+            self.transaction.record_non_local_setting(name, self.settings);
         }
         Ok(())
     }
 
     /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
-    pub(crate) fn note_ignored_setting(&mut self, name: &str, value: &str) {
-        let Some(default) = default_of_ignored(name) else { return };
+    pub(crate) fn notify_if_setting_ignored(&mut self, name: &str, value: &str) {
+        let Some(default) = ignored_setting_default(name) else { return };
         let is_default = value == default || parse_bool(value).is_some_and(|on| parse_bool(default) == Some(on));
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
@@ -175,14 +175,14 @@ impl SettingsEditor<'_> {
 
     pub(crate) fn reset_all(&mut self) {
         self.name_resolution.schema_changes += 1;
-        self.transaction.save_settings(self.settings);
+        self.transaction.save_settings_for_rollback(self.settings);
         // The values that remain after COMMIT are kept apart from those of SET LOCAL, and must be reset too.
         if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(self.settings);
         }
 
         let changes = self.settings.reset_all();
-        self.transaction.update_timer(self.settings, self.gateway, self.backend);
+        self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         self.outbox.add_parameter_changes(changes);
     }
 }

@@ -14,12 +14,12 @@ use catalog::{
 };
 use pg::settings::Assignment;
 
-use super::{ROLE, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, identity_setting, needs_superuser};
+use super::{ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, identity_setting, needs_superuser};
 use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
 impl Transaction {
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
-    pub(crate) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
+    pub(crate) fn set_random_seed(&mut self, seed: f64) -> SqlResult<()> {
         pg::Builtin::seed_random(seed)?;
         self.routines.is_seeded = true;
         self.note_irreversible_effect();
@@ -29,8 +29,8 @@ impl Transaction {
 
 impl Settings {
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
-    pub(crate) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
-        if self.is_restricted() {
+    pub(crate) fn check_not_security_restricted(&self, action: &str) -> SqlResult<()> {
+        if self.is_security_restricted() {
             return Err(denied(format!("cannot {action} within security-restricted operation")));
         }
         Ok(())
@@ -40,9 +40,9 @@ impl Settings {
 impl SessionView<'_> {
     /// Checks that `user` may change a setting in a running session. Fails with 42501 without the privilege, and with
     /// 55P02 for a setting that is fixed at login.
-    pub(crate) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
+    pub(crate) fn check_may_change_setting(&self, name: &str, user: u32) -> SqlResult<()> {
         self.check_setting_privilege(name, user)?;
-        if super::descriptions::context_of(name).ends_with("backend") {
+        if super::descriptions::guc_context_of(name).ends_with("backend") {
             let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
@@ -59,16 +59,16 @@ impl SessionView<'_> {
 
     /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
     /// unknown role, and with 42501 for one that the session may not switch to.
-    pub(super) fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<SessionIdentity> {
-        if self.settings.definer().is_some() {
+    pub(super) fn identity_after_set_role(&self, setting: &str, name: Option<&str>) -> SqlResult<SessionIdentity> {
+        if self.settings.security_definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
 
         let catalog = self.snapshot();
         let login = self.backend.role;
         let session_user = self.settings.identity().session_user;
-        let Some(name) = name.filter(|name| setting != ROLE || *name != "none") else {
-            if setting != ROLE {
+        let Some(name) = name.filter(|name| setting != ROLE_SETTING || *name != "none") else {
+            if setting != ROLE_SETTING {
                 return Ok(SessionIdentity { session_user: login, role: None });
             }
             // RESET ROLE returns to the role of the login, if that is still allowed. SET ROLE NONE does not.
@@ -80,8 +80,10 @@ impl SessionView<'_> {
         let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
         let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
         match setting {
-            ROLE if catalog.can_set_role(session_user, role) => Ok(SessionIdentity { session_user, role: Some(role) }),
-            ROLE => Err(denied(format!("permission denied to set role \"{name}\""))),
+            ROLE_SETTING if catalog.can_set_role(session_user, role) => {
+                Ok(SessionIdentity { session_user, role: Some(role) })
+            }
+            ROLE_SETTING => Err(denied(format!("permission denied to set role \"{name}\""))),
             _ if role == login || catalog.roles().is_superuser(login) => {
                 Ok(SessionIdentity { session_user: role, role: None })
             }
@@ -97,20 +99,20 @@ impl Settings {
     }
 
     /// Returns the oid of the role that has called the innermost running SECURITY DEFINER function.
-    pub(crate) fn invoker(&self) -> u32 {
+    pub(crate) fn invoker_role_oid(&self) -> u32 {
         let SessionIdentity { session_user, role } = self.identity();
-        let mut definers = self.frames.iter().rev().filter_map(|frame| frame.definer.as_ref());
+        let mut definers = self.function_frames.iter().rev().filter_map(|frame| frame.security_definer.as_ref());
         definers.nth(1).map(|(oid, _)| *oid).or(role).unwrap_or(session_user)
     }
 }
 
 impl SettingsEditor<'_> {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
-    /// to [`Settings::leave_frames`], which undoes them.
-    pub(crate) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
+    /// to [`Settings::leave_function_frames`], which undoes them.
+    pub(crate) fn enter_function_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
         // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
         // the saved copy would include the function's temporary values.
-        self.transaction.save_settings(self.settings);
+        self.transaction.save_settings_for_rollback(self.settings);
         let depth = self.settings.frame_depth();
 
         // `role` and `session_authorization` switch the user, so they are applied separately, after the other settings.
@@ -118,20 +120,20 @@ impl SettingsEditor<'_> {
         let mut values = Vec::new();
         let mut identities = Vec::new();
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
-            self.view().check_setting(name, user.unwrap_or(catalog.user()))?;
+            self.view().check_may_change_setting(name, user.unwrap_or(catalog.user()))?;
             match identity_setting(name) {
                 Some(setting) => identities.push((setting, value)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
-                    values.push((name, text_search_configuration(&self.snapshot(), value)?))
+                    values.push((name, resolve_text_search_config(&self.snapshot(), value)?))
                 }
                 None => values.push((name, value.to_owned())),
             }
         }
 
         let user = user.map(|user| (user, catalog.roles().name_of(user)));
-        let entered = self.settings.enter_frame(&values, user).and_then(|()| -> SqlResult<()> {
+        let entered = self.settings.enter_function_frame(&values, user).and_then(|()| -> SqlResult<()> {
             for (setting, name) in identities {
-                let identity = self.view().new_identity(setting, Some(name))?;
+                let identity = self.view().identity_after_set_role(setting, Some(name))?;
                 self.settings.switch_identity_in_frame(identity, catalog.roles());
             }
             Ok(())
@@ -139,18 +141,18 @@ impl SettingsEditor<'_> {
 
         // The frame exists even after an error, and the caller then has no depth with which to leave it.
         if let Err(error) = entered {
-            self.settings.leave_frames(depth);
+            self.settings.leave_function_frames(depth);
             return Err(error);
         }
         Ok(depth)
     }
 
-    /// Validates the SET clauses of a statement that creates or alters a function or a procedure. A role or a text search
-    /// configuration that does not exist causes a notice, and with `is_strict` also an error.
+    /// Validates the SET clauses of a statement that creates or alters a function or a procedure. A role or a text
+    /// search configuration that does not exist causes a notice, and with `is_strict` also an error.
     pub(crate) fn check_routine_settings(&mut self, parsed: &pg::ParsedStatement, is_strict: bool) -> SqlResult<()> {
         for Assignment { name, value } in Assignment::of_routine(parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
-            self.view().check_setting(&name, self.settings.session_roles().user)?;
+            self.view().check_may_change_setting(&name, self.settings.session_roles().user)?;
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
             if is_strict && without_reset.contains(&name.as_str()) {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");
@@ -158,9 +160,9 @@ impl SettingsEditor<'_> {
             }
 
             let (kind, lookup) = match identity_setting(&name) {
-                Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
+                Some(setting) => ("role", self.view().identity_after_set_role(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
-                    ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
+                    ("text search configuration", resolve_text_search_config(&self.snapshot(), &value).map(drop))
                 }
                 None => {
                     // Setting the value on a copy validates it without changing the session.
@@ -181,18 +183,18 @@ impl SettingsEditor<'_> {
     }
 
     /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
-    /// asked for it. Returns the depth to pass to [`Settings::leave_frames`].
-    pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
+    /// asked for it. Returns the depth to pass to [`Settings::leave_function_frames`].
+    pub(crate) fn enter_security_restricted(&mut self, owner: u32) -> SqlResult<usize> {
         // The caller must not choose what the names in the owner's functions mean.
         let path = "search_path=pg_catalog, pg_temp".to_owned();
-        let depth = self.enter_frame(&[path], Some(owner))?;
-        self.settings.restrict();
+        let depth = self.enter_function_frame(&[path], Some(owner))?;
+        self.settings.mark_security_restricted();
         Ok(depth)
     }
 }
 
 /// Returns the qualified name of a text search configuration. Fails with 22023 if it does not exist.
-pub(in crate::session) fn text_search_configuration(catalog: &CatalogSnapshot, name: &str) -> SqlResult<String> {
+pub(in crate::session) fn resolve_text_search_config(catalog: &CatalogSnapshot, name: &str) -> SqlResult<String> {
     if let Some(built_in) = pg::languages::named(name) {
         return Ok(built_in.to_owned());
     }

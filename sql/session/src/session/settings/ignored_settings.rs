@@ -114,7 +114,7 @@ static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
 });
 
 /// Returns all no-effect settings, sorted by name.
-pub(crate) fn all_ignored() -> &'static [IgnoredSetting] {
+pub(crate) fn all_ignored_settings() -> &'static [IgnoredSetting] {
     &ALL
 }
 
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(value("random_page_cost", "cheap"), None);
         assert!(
             find("array_nulls").is_none()
-                && all_ignored().iter().all(|setting| setting.canonical_value(setting.default).is_some())
+                && all_ignored_settings().iter().all(|setting| setting.canonical_value(setting.default).is_some())
         );
     }
 }

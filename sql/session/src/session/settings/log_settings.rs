@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 /// The fraction of statements that are traced, 0 to 1.
-pub(crate) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
+pub(crate) const TRACE_SAMPLE_RATE_SETTING: &str = "flaredb.trace_sample_rate";
 
 /// The settings of logging and tracing.
-pub(crate) const NAMES: &[&str] = &[
+pub(crate) const LOG_SETTING_NAMES: &[&str] = &[
     "deadlock_timeout",
     "log_connections",
     "log_disconnections",
@@ -16,11 +16,11 @@ pub(crate) const NAMES: &[&str] = &[
     "log_parameter_max_length",
     "log_replication_commands",
     "log_statement",
-    TRACE_SAMPLE_RATE,
+    TRACE_SAMPLE_RATE_SETTING,
 ];
 
 /// The values of `log_connections`. All but the first two log each login, in one line.
-pub(crate) const CONNECTION_ASPECTS: &[&str] =
+pub(crate) const LOG_CONNECTIONS_OPTIONS: &[&str] =
     &["", "off", "on", "all", "receipt", "authentication", "authorization", "setup_durations"];
 
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.
@@ -66,7 +66,7 @@ impl LogSettings {
             duration: show("log_duration") == "on",
             lock_waits_after: duration("deadlock_timeout").filter(|_| show("log_lock_waits") == "on"),
             parameter_max_length: parse_bytes(show("log_parameter_max_length")),
-            trace_sample_rate: show(TRACE_SAMPLE_RATE).parse().unwrap_or(0.0),
+            trace_sample_rate: show(TRACE_SAMPLE_RATE_SETTING).parse().unwrap_or(0.0),
         }
     }
 }

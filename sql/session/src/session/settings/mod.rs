@@ -34,17 +34,17 @@ use table::write::Isolation;
 
 use self::{
     connection_settings::ConnectionSettings,
-    descriptions::{DESCRIBED, canonical_amount, convert_to_unit, flags_of, with_allowed_values_hint},
+    descriptions::{DESCRIBED, convert_to_unit, format_with_largest_unit, guc_flags_of, with_allowed_values_hint},
     ignored_settings::IgnoredSetting,
-    log_settings::{LogSettings, TRACE_SAMPLE_RATE},
+    log_settings::{LogSettings, TRACE_SAMPLE_RATE_SETTING},
     values::{
-        cannot_change_error, canonical_date_style, check_custom_name, check_fraction, date_format, duration,
-        format_duration, interval_style, invalid_value_error, is_custom_name, parse_seed, parse_timeout,
+        canonical_date_style, check_custom_name, check_fraction, date_format, duration, format_duration,
+        interval_style, invalid_value_error, is_custom_name, parse_seed, parse_timeout, read_only_setting_error,
         unknown_setting_error,
     },
 };
 
-pub(super) use self::system::SystemAssignment;
+pub(super) use self::system::AlterSystemAssignment;
 
 pub use pg::session_snapshot::SERVER_VERSION;
 /// Maximum number of custom settings, such as `app.user`, in a session.
@@ -98,125 +98,135 @@ struct SettingDefinition {
     name: &'static str,
     default: &'static str,
     kind: SettingKind,
-    reported: bool,
+    is_reported_to_client: bool,
 }
 
 /// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
-const REPLICATION_ROLE: &str = "session_replication_role";
+const REPLICATION_ROLE_SETTING: &str = "session_replication_role";
 
-const BOOL: SettingKind = SettingKind::OneOf(&["on", "off"]);
+const BOOL_KIND: SettingKind = SettingKind::OneOf(&["on", "off"]);
 
-const fn define(name: &'static str, default: &'static str, kind: SettingKind, reported: bool) -> SettingDefinition {
-    SettingDefinition { name, default, kind, reported }
+const fn define_setting(
+    name: &'static str,
+    default: &'static str,
+    kind: SettingKind,
+    reported: bool,
+) -> SettingDefinition {
+    SettingDefinition { name, default, kind, is_reported_to_client: reported }
 }
 
 /// The built-in settings, under PostgreSQL's spelling of their names.
 const BUILTIN_SETTINGS: &[SettingDefinition] = &[
-    define("application_name", "", SettingKind::Free, true),
-    define("client_encoding", "UTF8", SettingKind::Encoding, true),
-    define("DateStyle", "ISO, MDY", SettingKind::DateStyle, true),
-    define("default_transaction_read_only", "off", BOOL, true),
-    define("in_hot_standby", "off", SettingKind::Fixed, true),
-    define("integer_datetimes", "on", SettingKind::Fixed, true),
-    define("IntervalStyle", "postgres", SettingKind::OneOf(INTERVAL_STYLES), true),
-    define(IS_SUPERUSER, "on", SettingKind::Fixed, true),
-    define("server_encoding", "UTF8", SettingKind::Fixed, true),
-    define("server_version", SERVER_VERSION, SettingKind::Fixed, true),
-    define("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, SettingKind::Fixed, false),
-    define(SESSION_AUTHORIZATION, "postgres", SettingKind::Fixed, true),
-    define(ROLE, "none", SettingKind::Fixed, false),
-    define("standard_conforming_strings", "on", SettingKind::DefaultOnly, true),
-    define("TimeZone", "UTC", SettingKind::TimeZone, true),
-    define("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
-    define("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
-    define(SEARCH_PATH, "\"$user\", public", SettingKind::SearchPath, true),
-    define(TEXT_SEARCH_CONFIG_SETTING, pg::languages::DEFAULT, SettingKind::TextSearch, false),
-    define("statement_timeout", "0", SettingKind::Duration, false),
-    define("lock_timeout", "0", SettingKind::Duration, false),
-    define("idle_in_transaction_session_timeout", "0", SettingKind::Duration, false),
-    define("transaction_timeout", "0", SettingKind::Duration, false),
-    define("idle_session_timeout", "0", SettingKind::Duration, false),
-    define("wal_sender_timeout", "1min", SettingKind::Duration, false),
-    define("client_min_messages", "notice", SettingKind::OneOf(MESSAGE_LEVELS), false),
-    define("default_transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
-    define("transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
-    define("transaction_read_only", "off", BOOL, false),
-    define("transaction_deferrable", "off", BOOL, false),
-    define("default_transaction_deferrable", "off", BOOL, false),
-    define("synchronous_commit", "on", SettingKind::OneOf(values::SYNCHRONOUS_COMMIT_LEVELS), false),
-    define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
-    define("row_security", "on", BOOL, false),
-    define("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
-    define("createrole_self_grant", "", SettingKind::AnyOf(&["inherit", "set"]), false),
-    define("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
-    define("scram_iterations", "4096", SettingKind::DefaultOnly, true),
-    define("event_triggers", "on", BOOL, false),
-    define("lo_compat_privileges", "off", BOOL, false),
-    define("check_function_bodies", "on", BOOL, false),
-    define("default_table_access_method", "heap", SettingKind::Free, false),
-    define("default_tablespace", "", SettingKind::Free, false),
-    define("escape_string_warning", "on", BOOL, false),
-    define("jit", "off", BOOL, false),
-    define("max_identifier_length", "63", SettingKind::Fixed, false),
-    define("max_index_keys", "32", SettingKind::Fixed, false),
-    define("geqo", "on", BOOL, false),
-    define("xmloption", "content", SettingKind::OneOf(&["content", "document"]), false),
-    define("lc_collate", "C", SettingKind::Fixed, false),
-    define("lc_ctype", "C.UTF-8", SettingKind::Fixed, false),
-    define("lc_messages", "C", SettingKind::Free, false),
-    define("max_connections", "100", SettingKind::Fixed, false),
-    define("max_wal_senders", "100", SettingKind::Fixed, false),
-    define("superuser_reserved_connections", "3", SettingKind::Fixed, false),
-    define("port", "5432", SettingKind::Fixed, false),
-    define("ssl", "off", SettingKind::Fixed, false),
-    define(MAX_PREPARED_XACTS_SETTING, "1000", SettingKind::Fixed, false),
-    define("block_size", "8192", SettingKind::Fixed, false),
-    define("synchronize_seqscans", "on", BOOL, false),
-    define("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
-    define("tcp_keepalives_interval", "10", SettingKind::SocketOption, false),
-    define("tcp_keepalives_count", "3", SettingKind::SocketOption, false),
-    define("tcp_user_timeout", "0", SettingKind::SocketOption, false),
-    define("client_connection_check_interval", "10s", SettingKind::Duration, false),
-    define(WITH_OIDS, "off", SettingKind::DefaultOnly, false),
-    define("ssl_renegotiation_limit", "0", SettingKind::Integer(0, 0), false),
-    define("array_nulls", "on", SettingKind::DefaultOnly, false),
-    define("transform_null_equals", "off", SettingKind::DefaultOnly, false),
-    define("quote_all_identifiers", "off", SettingKind::DefaultOnly, false),
-    define("backslash_quote", "safe_encoding", SettingKind::DefaultOnly, false),
-    define("timezone_abbreviations", "Default", SettingKind::DefaultOnly, false),
-    define("xmlbinary", "base64", SettingKind::OneOf(&["base64", "hex"]), false),
-    define("gin_fuzzy_search_limit", "0", SettingKind::DefaultOnly, false),
-    define("lc_monetary", "C", SettingKind::CLocale, false),
-    define("lc_numeric", "C", SettingKind::CLocale, false),
-    define("lc_time", "C", SettingKind::CLocale, false),
-    define(READ_FROM_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
-    define(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
-    define(DISTRIBUTE_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
-    schema_listing::DEFINITION,
-    define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
-    define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
-    define(FETCH_CONSISTENCY, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
-    define("track_counts", "on", BOOL, false),
-    define("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
-    define(SEED, "unavailable", SettingKind::Seed, false),
-    define("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
-    define("log_connections", "", SettingKind::OneOf(log_settings::CONNECTION_ASPECTS), false),
-    define("log_disconnections", "off", BOOL, false),
-    define("log_duration", "off", BOOL, false),
-    define("log_lock_waits", "off", BOOL, false),
-    define("log_min_duration_statement", "-1", SettingKind::DurationOrOff, false),
-    define("log_parameter_max_length", "-1", SettingKind::BytesOrUnlimited, false),
-    define("log_replication_commands", "off", BOOL, false),
-    define("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
-    define(TRACE_SAMPLE_RATE, "0", SettingKind::Fraction, false),
-    define(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
-    system::define_cron(pg::extensions::pg_cron::DATABASE_NAME),
-    system::define_cron(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
-    system::define_cron(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
-    system::define_cron(pg::extensions::pg_cron::LOG_RUN),
-    system::define_cron(pg::extensions::pg_cron::LOG_STATEMENT),
-    system::define_cron(pg::extensions::pg_cron::MAX_RUNNING_JOBS),
-    system::define_cron(pg::extensions::pg_cron::TIME_ZONE),
+    define_setting("application_name", "", SettingKind::Free, true),
+    define_setting("client_encoding", "UTF8", SettingKind::Encoding, true),
+    define_setting("DateStyle", "ISO, MDY", SettingKind::DateStyle, true),
+    define_setting("default_transaction_read_only", "off", BOOL_KIND, true),
+    define_setting("in_hot_standby", "off", SettingKind::Fixed, true),
+    define_setting("integer_datetimes", "on", SettingKind::Fixed, true),
+    define_setting("IntervalStyle", "postgres", SettingKind::OneOf(INTERVAL_STYLES), true),
+    define_setting(IS_SUPERUSER_SETTING, "on", SettingKind::Fixed, true),
+    define_setting("server_encoding", "UTF8", SettingKind::Fixed, true),
+    define_setting("server_version", SERVER_VERSION, SettingKind::Fixed, true),
+    define_setting("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, SettingKind::Fixed, false),
+    define_setting(SESSION_AUTHORIZATION_SETTING, "postgres", SettingKind::Fixed, true),
+    define_setting(ROLE_SETTING, "none", SettingKind::Fixed, false),
+    define_setting("standard_conforming_strings", "on", SettingKind::DefaultOnly, true),
+    define_setting("TimeZone", "UTC", SettingKind::TimeZone, true),
+    define_setting("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
+    define_setting("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
+    define_setting(SEARCH_PATH_SETTING, "\"$user\", public", SettingKind::SearchPath, true),
+    define_setting(TEXT_SEARCH_CONFIG_SETTING, pg::languages::DEFAULT, SettingKind::TextSearch, false),
+    define_setting("statement_timeout", "0", SettingKind::Duration, false),
+    define_setting("lock_timeout", "0", SettingKind::Duration, false),
+    define_setting("idle_in_transaction_session_timeout", "0", SettingKind::Duration, false),
+    define_setting("transaction_timeout", "0", SettingKind::Duration, false),
+    define_setting("idle_session_timeout", "0", SettingKind::Duration, false),
+    define_setting("wal_sender_timeout", "1min", SettingKind::Duration, false),
+    define_setting("client_min_messages", "notice", SettingKind::OneOf(MESSAGE_LEVELS), false),
+    define_setting("default_transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
+    define_setting("transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
+    define_setting("transaction_read_only", "off", BOOL_KIND, false),
+    define_setting("transaction_deferrable", "off", BOOL_KIND, false),
+    define_setting("default_transaction_deferrable", "off", BOOL_KIND, false),
+    define_setting("synchronous_commit", "on", SettingKind::OneOf(values::SYNCHRONOUS_COMMIT_LEVELS), false),
+    define_setting(REPLICATION_ROLE_SETTING, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
+    define_setting("row_security", "on", BOOL_KIND, false),
+    define_setting("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
+    define_setting("createrole_self_grant", "", SettingKind::AnyOf(&["inherit", "set"]), false),
+    define_setting("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
+    define_setting("scram_iterations", "4096", SettingKind::DefaultOnly, true),
+    define_setting("event_triggers", "on", BOOL_KIND, false),
+    define_setting("lo_compat_privileges", "off", BOOL_KIND, false),
+    define_setting("check_function_bodies", "on", BOOL_KIND, false),
+    define_setting("default_table_access_method", "heap", SettingKind::Free, false),
+    define_setting("default_tablespace", "", SettingKind::Free, false),
+    define_setting("escape_string_warning", "on", BOOL_KIND, false),
+    define_setting("jit", "off", BOOL_KIND, false),
+    define_setting("max_identifier_length", "63", SettingKind::Fixed, false),
+    define_setting("max_index_keys", "32", SettingKind::Fixed, false),
+    define_setting("geqo", "on", BOOL_KIND, false),
+    define_setting("xmloption", "content", SettingKind::OneOf(&["content", "document"]), false),
+    define_setting("lc_collate", "C", SettingKind::Fixed, false),
+    define_setting("lc_ctype", "C.UTF-8", SettingKind::Fixed, false),
+    define_setting("lc_messages", "C", SettingKind::Free, false),
+    define_setting("max_connections", "100", SettingKind::Fixed, false),
+    define_setting("max_wal_senders", "100", SettingKind::Fixed, false),
+    define_setting("superuser_reserved_connections", "3", SettingKind::Fixed, false),
+    define_setting("port", "5432", SettingKind::Fixed, false),
+    define_setting("ssl", "off", SettingKind::Fixed, false),
+    define_setting(MAX_PREPARED_XACTS_SETTING, "1000", SettingKind::Fixed, false),
+    define_setting("block_size", "8192", SettingKind::Fixed, false),
+    define_setting("synchronize_seqscans", "on", BOOL_KIND, false),
+    define_setting("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
+    define_setting("tcp_keepalives_interval", "10", SettingKind::SocketOption, false),
+    define_setting("tcp_keepalives_count", "3", SettingKind::SocketOption, false),
+    define_setting("tcp_user_timeout", "0", SettingKind::SocketOption, false),
+    define_setting("client_connection_check_interval", "10s", SettingKind::Duration, false),
+    define_setting(WITH_OIDS_SETTING, "off", SettingKind::DefaultOnly, false),
+    define_setting("ssl_renegotiation_limit", "0", SettingKind::Integer(0, 0), false),
+    define_setting("array_nulls", "on", SettingKind::DefaultOnly, false),
+    define_setting("transform_null_equals", "off", SettingKind::DefaultOnly, false),
+    define_setting("quote_all_identifiers", "off", SettingKind::DefaultOnly, false),
+    define_setting("backslash_quote", "safe_encoding", SettingKind::DefaultOnly, false),
+    define_setting("timezone_abbreviations", "Default", SettingKind::DefaultOnly, false),
+    define_setting("xmlbinary", "base64", SettingKind::OneOf(&["base64", "hex"]), false),
+    define_setting("gin_fuzzy_search_limit", "0", SettingKind::DefaultOnly, false),
+    define_setting("lc_monetary", "C", SettingKind::CLocale, false),
+    define_setting("lc_numeric", "C", SettingKind::CLocale, false),
+    define_setting("lc_time", "C", SettingKind::CLocale, false),
+    define_setting(READ_FROM_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
+    define_setting(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    define_setting(DISTRIBUTE_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    schema_listing::LIST_SCHEMA_DEFINITION,
+    define_setting(
+        "plan_cache_mode",
+        "auto",
+        SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]),
+        false,
+    ),
+    define_setting(STATISTICS_TARGET_SETTING, "100", SettingKind::Integer(1, 10_000), false),
+    define_setting(FETCH_CONSISTENCY_SETTING, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
+    define_setting("track_counts", "on", BOOL_KIND, false),
+    define_setting("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
+    define_setting(SEED_SETTING, "unavailable", SettingKind::Seed, false),
+    define_setting("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
+    define_setting("log_connections", "", SettingKind::OneOf(log_settings::LOG_CONNECTIONS_OPTIONS), false),
+    define_setting("log_disconnections", "off", BOOL_KIND, false),
+    define_setting("log_duration", "off", BOOL_KIND, false),
+    define_setting("log_lock_waits", "off", BOOL_KIND, false),
+    define_setting("log_min_duration_statement", "-1", SettingKind::DurationOrOff, false),
+    define_setting("log_parameter_max_length", "-1", SettingKind::BytesOrUnlimited, false),
+    define_setting("log_replication_commands", "off", BOOL_KIND, false),
+    define_setting("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
+    define_setting(TRACE_SAMPLE_RATE_SETTING, "0", SettingKind::Fraction, false),
+    define_setting(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
+    system::define_cron_setting(pg::extensions::pg_cron::DATABASE_NAME),
+    system::define_cron_setting(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
+    system::define_cron_setting(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
+    system::define_cron_setting(pg::extensions::pg_cron::LOG_RUN),
+    system::define_cron_setting(pg::extensions::pg_cron::LOG_STATEMENT),
+    system::define_cron_setting(pg::extensions::pg_cron::MAX_RUNNING_JOBS),
+    system::define_cron_setting(pg::extensions::pg_cron::TIME_ZONE),
 ];
 
 /// The settings in [`BUILTIN_SETTINGS`] that are accepted but have no effect. The module `ignored_settings` lists more
@@ -224,50 +234,50 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
 const NO_EFFECT_SETTINGS: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
-pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
-    match slot_of(name).ok()? {
-        SettingSlot::BuiltIn(at) => {
+pub(super) fn ignored_setting_default(name: &str) -> Option<&'static str> {
+    match locate_setting(name).ok()? {
+        SettingLocation::BuiltIn(at) => {
             NO_EFFECT_SETTINGS.contains(&BUILTIN_SETTINGS[at].name).then_some(BUILTIN_SETTINGS[at].default)
         }
-        SettingSlot::Ignored(ignored) => Some(ignored.default),
-        SettingSlot::Custom(_) => None,
+        SettingLocation::Ignored(ignored) => Some(ignored.default),
+        SettingLocation::Custom(_) => None,
     }
 }
 
 /// The setting that decides between a PL/pgSQL variable and a column of the same name.
-const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
+const VARIABLE_CONFLICT_SETTING: &str = "plpgsql.variable_conflict";
 
 /// Whether only a superuser may change the setting.
 pub(super) fn needs_superuser(name: &str) -> bool {
-    [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|setting| name.eq_ignore_ascii_case(setting))
-        || descriptions::context_of(name).starts_with("superuser")
+    [TRACE_SAMPLE_RATE_SETTING, VARIABLE_CONFLICT_SETTING].iter().any(|setting| name.eq_ignore_ascii_case(setting))
+        || descriptions::guc_context_of(name).starts_with("superuser")
 }
 
 /// The names of the settings that show the session's [`SessionIdentity`]. Only [`Settings::switch_identity`] changes
 /// them.
-pub(super) const ROLE: &str = "role";
-pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
-const IS_SUPERUSER: &str = "is_superuser";
+pub(super) const ROLE_SETTING: &str = "role";
+pub(super) const SESSION_AUTHORIZATION_SETTING: &str = "session_authorization";
+const IS_SUPERUSER_SETTING: &str = "is_superuser";
 
-/// Returns [`ROLE`] or [`SESSION_AUTHORIZATION`] if `name` is a spelling of it.
+/// Returns [`ROLE_SETTING`] or [`SESSION_AUTHORIZATION_SETTING`] if `name` is a spelling of it.
 pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
-    [ROLE, SESSION_AUTHORIZATION].into_iter().find(|setting| setting.eq_ignore_ascii_case(name))
+    [ROLE_SETTING, SESSION_AUTHORIZATION_SETTING].into_iter().find(|setting| setting.eq_ignore_ascii_case(name))
 }
 
 /// The setting with the schemas in which unqualified names are resolved.
-pub(super) const SEARCH_PATH: &str = "search_path";
+pub(super) const SEARCH_PATH_SETTING: &str = "search_path";
 /// The setting with the default text search configuration.
 pub(super) const TEXT_SEARCH_CONFIG_SETTING: &str = "default_text_search_config";
 /// The setting with the length of the lists of values that ANALYZE collects.
-pub(super) const STATISTICS_TARGET: &str = "default_statistics_target";
+pub(super) const STATISTICS_TARGET_SETTING: &str = "default_statistics_target";
 /// The setting that says how long a transaction keeps the cumulative statistics that it has read.
-pub(super) const FETCH_CONSISTENCY: &str = "stats_fetch_consistency";
+pub(super) const FETCH_CONSISTENCY_SETTING: &str = "stats_fetch_consistency";
 /// The setting whose assignment calls `setseed`.
-pub(super) const SEED: &str = "seed";
+pub(super) const SEED_SETTING: &str = "seed";
 /// The setting that limits the prepared transactions of the cluster. Only ALTER SYSTEM changes it.
 pub(super) const MAX_PREPARED_XACTS_SETTING: &str = "max_prepared_transactions";
 /// A setting that old dumps turn off.
-const WITH_OIDS: &str = "default_with_oids";
+const WITH_OIDS_SETTING: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM_SETTING: &str = "flaredb.read_from";
 /// The settings that control which parts of a query run in the columnar engine, and which of those on several nodes.
@@ -298,9 +308,9 @@ pub struct Settings {
     values: Arc<StoredValues>,
     reset_values: Arc<StoredValues>,
     /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
-    start_sources: Arc<BTreeMap<String, &'static str>>,
+    login_sources_by_name: Arc<BTreeMap<String, &'static str>>,
     /// How each custom setting with a capital letter was first spelled, by its name in lower case.
-    spellings: Arc<BTreeMap<String, String>>,
+    custom_name_spellings: Arc<BTreeMap<String, String>>,
     /// The settings for the input and output formats of values.
     pub format: FormatSettings,
     /// The parsed search path.
@@ -308,18 +318,18 @@ pub struct Settings {
     /// The parsed values of the settings that statements read often.
     pub(super) parsed: ParsedSettings,
     /// The saved state of each running function with a SET clause or SECURITY DEFINER, the innermost last.
-    frames: Vec<FunctionFrame>,
+    function_frames: Vec<FunctionFrame>,
     /// The concatenated values of the settings that affect statement analysis. It is part of the plan cache's key.
-    pub(super) analysis_key: Arc<str>,
+    pub(super) plan_cache_key: Arc<str>,
     /// A counter that is incremented when a setting changes, so that caches derived from `format` can be invalidated.
     pub(super) generation: u64,
     /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
     /// the session has set its own value.
-    system_values: Option<Arc<Roles>>,
+    alter_system_values: Option<Arc<Roles>>,
     /// The parsed settings of the client's socket.
-    pub(super) connection: ConnectionSettings,
+    pub(super) socket_settings: ConnectionSettings,
     /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
-    reserves_plpgsql: bool,
+    is_plpgsql_prefix_reserved: bool,
 }
 
 /// The functions whose calls are counted: the values of `track_functions`.
@@ -355,7 +365,7 @@ pub(super) struct ParsedSettings {
     pub log: LogSettings,
     pub track_counts: bool,
     pub track_functions: TrackFunctions,
-    rewriting: RewriteSettings,
+    query_rewrite: RewriteSettings,
 }
 
 /// The settings that decide which policies, rules and views apply to a statement.
@@ -376,13 +386,13 @@ pub(super) struct SessionIdentity {
 #[derive(Clone, Debug)]
 struct FunctionFrame {
     /// The oid and name of the function's owner, if it is SECURITY DEFINER.
-    definer: Option<(u32, String)>,
+    security_definer: Option<(u32, String)>,
     /// The settings that the function's SET clauses change, with the values to restore. `None` is an inherited value.
     saved_values: Vec<(String, Option<String>)>,
     /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
-    outer_roles: Option<Arc<StoredValues>>,
+    roles_to_restore: Option<Arc<StoredValues>>,
     /// True for a security-restricted operation, which must leave nothing behind that runs as the session's user.
-    is_restricted: bool,
+    is_security_restricted: bool,
 }
 
 /// The values of the built-in settings by their index in [`BUILTIN_SETTINGS`], and those of custom settings such as
@@ -392,13 +402,13 @@ struct StoredValues {
     builtin: Vec<String>,
     /// Whether each of `builtin` was set by the session, its client, its role or its database. The others follow ALTER
     /// SYSTEM.
-    assigned: [bool; BUILTIN_SETTINGS.len()],
+    is_explicitly_set: [bool; BUILTIN_SETTINGS.len()],
     custom: BTreeMap<String, String>,
     identity: SessionIdentity,
 }
 
 impl StoredValues {
-    fn analysis_key(&self) -> Arc<str> {
+    fn plan_cache_key(&self) -> Arc<str> {
         ANALYSIS_SETTINGS.map(|name| &*self.builtin[POSITIONS[name]]).join("\0").into()
     }
 }
@@ -413,8 +423,8 @@ impl Values {
         let old = std::mem::replace(&mut self.0, Arc::clone(&settings.reset_values));
         let new = Arc::make_mut(&mut self.0);
         new.identity = old.identity;
-        for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
-            if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
+        for name in [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING, IS_SUPERUSER_SETTING] {
+            if let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) {
                 new.builtin[at].clone_from(&old.builtin[at]);
             }
         }
@@ -423,25 +433,25 @@ impl Values {
     /// Copies one setting's current value from `settings`.
     pub fn copy_setting(&mut self, name: &str, settings: &Settings) {
         // SET SESSION AUTHORIZATION also changes the role, and the role decides `is_superuser`.
-        if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
+        if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION_SETTING) {
             Arc::make_mut(&mut self.0).identity = settings.identity();
-            self.copy_setting(ROLE, settings);
-        } else if name.eq_ignore_ascii_case(ROLE) {
+            self.copy_setting(ROLE_SETTING, settings);
+        } else if name.eq_ignore_ascii_case(ROLE_SETTING) {
             Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
-            self.copy_setting(IS_SUPERUSER, settings);
+            self.copy_setting(IS_SUPERUSER_SETTING, settings);
         }
 
         let stored = Arc::make_mut(&mut self.0);
-        match slot_of(name) {
-            Ok(SettingSlot::BuiltIn(at)) => {
+        match locate_setting(name) {
+            Ok(SettingLocation::BuiltIn(at)) => {
                 stored.builtin[at].clone_from(&settings.values.builtin[at]);
-                stored.assigned[at] = settings.values.assigned[at];
+                stored.is_explicitly_set[at] = settings.values.is_explicitly_set[at];
             }
-            Ok(SettingSlot::Custom(name)) => {
+            Ok(SettingLocation::Custom(name)) => {
                 let value = settings.values.custom.get(&name).cloned().unwrap_or_default();
                 stored.custom.insert(name, value);
             }
-            Ok(SettingSlot::Ignored(ignored)) => {
+            Ok(SettingLocation::Ignored(ignored)) => {
                 let value = settings.values.custom.get(ignored.name).map_or(ignored.default, String::as_str);
                 stored.custom.insert(ignored.name.to_owned(), value.to_owned());
             }
@@ -451,7 +461,7 @@ impl Values {
 }
 
 /// Where a setting's value is stored.
-enum SettingSlot {
+enum SettingLocation {
     /// A built-in setting, with its index in [`BUILTIN_SETTINGS`].
     BuiltIn(usize),
     /// A custom setting, with its dotted name in lower case.
@@ -463,7 +473,7 @@ enum SettingSlot {
 static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| BUILTIN_SETTINGS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
-fn slot_of(name: &str) -> SqlResult<SettingSlot> {
+fn locate_setting(name: &str) -> SqlResult<SettingLocation> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Roles and functions of older clusters may have stored this former name.
@@ -472,16 +482,16 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
     let at = POSITIONS.get(name).copied();
     if let Some(at) = at.or_else(|| BUILTIN_SETTINGS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
-        return Ok(SettingSlot::BuiltIn(at));
+        return Ok(SettingLocation::BuiltIn(at));
     }
 
     if let Some(ignored) = ignored_settings::find(name) {
-        return Ok(SettingSlot::Ignored(ignored));
+        return Ok(SettingLocation::Ignored(ignored));
     }
 
     let lower = name.to_lowercase();
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
-        return Ok(SettingSlot::Custom(lower));
+        return Ok(SettingLocation::Custom(lower));
     }
     Err(unknown_setting_error(name))
 }
@@ -491,7 +501,7 @@ impl Default for Settings {
         let default = |name: &str| BUILTIN_SETTINGS[POSITIONS[name]].default;
         let values = Arc::new(StoredValues {
             builtin: BUILTIN_SETTINGS.iter().map(|row| row.default.to_owned()).collect(),
-            assigned: [false; BUILTIN_SETTINGS.len()],
+            is_explicitly_set: [false; BUILTIN_SETTINGS.len()],
             custom: BTreeMap::new(),
             identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
@@ -510,23 +520,23 @@ impl Default for Settings {
             log: LogSettings::parse(default),
             track_counts: true,
             track_functions: TrackFunctions::None,
-            rewriting: RewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
+            query_rewrite: RewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
         };
 
         Settings {
-            analysis_key: values.analysis_key(),
+            plan_cache_key: values.plan_cache_key(),
             reset_values: Arc::clone(&values),
             values,
-            start_sources: Arc::default(),
-            spellings: Arc::default(),
+            login_sources_by_name: Arc::default(),
+            custom_name_spellings: Arc::default(),
             format: FormatSettings::default(),
             search_path: Arc::new(["$user".to_owned(), "public".to_owned()]),
             parsed,
-            frames: Vec::new(),
+            function_frames: Vec::new(),
             generation: 0,
-            system_values: None,
-            connection: ConnectionSettings::parse(default),
-            reserves_plpgsql: false,
+            alter_system_values: None,
+            socket_settings: ConnectionSettings::parse(default),
+            is_plpgsql_prefix_reserved: false,
         }
     }
 }
@@ -535,14 +545,15 @@ impl Settings {
     /// Makes the current values the session's initial values, to which RESET returns.
     pub(super) fn save_reset_values(&mut self, sources: BTreeMap<String, &'static str>) {
         self.reset_values = Arc::clone(&self.values);
-        self.start_sources = Arc::new(sources);
+        self.login_sources_by_name = Arc::new(sources);
     }
 
     /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
-    pub(super) fn start_source(&self, name: &str) -> &'static str {
-        let is_of_cluster = self.system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
+    pub(super) fn login_value_source(&self, name: &str) -> &'static str {
+        let is_of_cluster =
+            self.alter_system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
         let fallback = if is_of_cluster { "configuration file" } else { "default" };
-        self.start_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
+        self.login_sources_by_name.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }
 
     pub(super) fn identity(&self) -> SessionIdentity {
@@ -554,19 +565,19 @@ impl Settings {
     }
 
     /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
-    pub(super) fn definer(&self) -> Option<&(u32, String)> {
-        self.frames.iter().rev().find_map(|frame| frame.definer.as_ref())
+    pub(super) fn security_definer(&self) -> Option<&(u32, String)> {
+        self.function_frames.iter().rev().find_map(|frame| frame.security_definer.as_ref())
     }
 
     pub(super) fn session_roles(&self) -> SessionRoles {
         let SessionIdentity { session_user, role } = self.identity();
-        let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        let user = self.security_definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
         SessionRoles {
             user,
             session_user,
-            row_security: self.parsed.rewriting.row_security,
-            replica: self.parsed.rewriting.is_replica_role,
-            restricts_views: self.parsed.rewriting.restricts_views,
+            row_security: self.parsed.query_rewrite.row_security,
+            replica: self.parsed.query_rewrite.is_replica_role,
+            restricts_views: self.parsed.query_rewrite.restricts_views,
         }
     }
 
@@ -575,48 +586,57 @@ impl Settings {
         Arc::make_mut(&mut self.values).identity = identity;
         let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
         let shown = [
-            (SESSION_AUTHORIZATION, roles.name_of(identity.session_user)),
-            (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
-            (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
+            (SESSION_AUTHORIZATION_SETTING, roles.name_of(identity.session_user)),
+            (ROLE_SETTING, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
+            (IS_SUPERUSER_SETTING, if is_superuser { "on" } else { "off" }.to_owned()),
         ];
 
         let mut changes = Vec::new();
         for (name, value) in shown {
-            changes.extend(self.store(POSITIONS[name], value));
+            changes.extend(self.store_builtin(POSITIONS[name], value));
         }
         changes
     }
 
     /// Makes the innermost frame a security-restricted operation.
-    pub(super) fn restrict(&mut self) {
-        if let Some(frame) = self.frames.last_mut() {
-            frame.is_restricted = true;
+    pub(super) fn mark_security_restricted(&mut self) {
+        if let Some(frame) = self.function_frames.last_mut() {
+            frame.is_security_restricted = true;
         }
     }
 
     /// Returns true within a security-restricted operation.
-    pub(super) fn is_restricted(&self) -> bool {
-        self.frames.iter().any(|frame| frame.is_restricted)
+    pub(super) fn is_security_restricted(&self) -> bool {
+        self.function_frames.iter().any(|frame| frame.is_security_restricted)
     }
 
     /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
     pub(super) fn frame_depth(&self) -> usize {
-        self.frames.len()
+        self.function_frames.len()
     }
 
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
-    /// `leave_frames`.
-    pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
+    /// `leave_function_frames`.
+    pub(super) fn enter_function_frame(
+        &mut self,
+        settings: &[(&str, String)],
+        user: Option<(u32, String)>,
+    ) -> SqlResult<()> {
         // Save the values to restore. `None` marks a setting that follows ALTER SYSTEM, and must do so again
         // afterwards.
-        let own_value = |name: &str| match slot_of(name) {
-            Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
+        let own_value = |name: &str| match locate_setting(name) {
+            Ok(SettingLocation::BuiltIn(at)) if !self.values.is_explicitly_set[at] => None,
             _ => Some(self.show(name).unwrap_or_default().to_owned()),
         };
         let saved_values = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name))).collect();
 
-        // Push the frame before any value changes, so that `leave_frames` can undo a partial success.
-        self.frames.push(FunctionFrame { definer: user, saved_values, outer_roles: None, is_restricted: false });
+        // Push the frame before any value changes, so that `leave_function_frames` can undo a partial success.
+        self.function_frames.push(FunctionFrame {
+            security_definer: user,
+            saved_values,
+            roles_to_restore: None,
+            is_security_restricted: false,
+        });
         self.update_user_names();
         for (name, value) in settings {
             self.set(name, value)?;
@@ -626,17 +646,17 @@ impl Settings {
 
     /// Like `switch_identity`, until the innermost running function returns.
     pub(super) fn switch_identity_in_frame(&mut self, identity: SessionIdentity, roles: &Roles) {
-        if let Some(frame) = self.frames.last_mut() {
-            frame.outer_roles.get_or_insert_with(|| Arc::clone(&self.values));
+        if let Some(frame) = self.function_frames.last_mut() {
+            frame.roles_to_restore.get_or_insert_with(|| Arc::clone(&self.values));
         }
         self.switch_identity(identity, roles);
     }
 
     /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
     /// frames remain.
-    pub(super) fn leave_frames(&mut self, depth: usize) {
-        while self.frames.len() > depth
-            && let Some(frame) = self.frames.pop()
+    pub(super) fn leave_function_frames(&mut self, depth: usize) {
+        while self.function_frames.len() > depth
+            && let Some(frame) = self.function_frames.pop()
         {
             // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
             // restored, the SET clause could not change it either.
@@ -648,10 +668,12 @@ impl Settings {
             }
 
             // If the function's SET clauses have switched the role, switch back.
-            if let Some(outer) = frame.outer_roles {
+            if let Some(outer) = frame.roles_to_restore {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
-                for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| POSITIONS[name]) {
-                    self.store(at, outer.builtin[at].clone());
+                for at in
+                    [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING, IS_SUPERUSER_SETTING].map(|name| POSITIONS[name])
+                {
+                    self.store_builtin(at, outer.builtin[at].clone());
                 }
             }
             self.update_user_names();
@@ -660,32 +682,33 @@ impl Settings {
 
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
     pub(super) fn keep_after_function_exit(&mut self, name: &str) {
-        for frame in &mut self.frames {
+        for frame in &mut self.function_frames {
             frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
             if identity_setting(name).is_some() {
-                frame.outer_roles = None;
+                frame.roles_to_restore = None;
             }
         }
     }
 
     fn update_user_names(&mut self) {
-        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.builtin[POSITIONS[name]].as_str());
-        let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        let [session, role] =
+            [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING].map(|name| self.values.builtin[POSITIONS[name]].as_str());
+        let current = self.security_definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
 
     /// Returns the name and value of each setting that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
-        let reported = BUILTIN_SETTINGS.iter().zip(&self.values.builtin).filter(|(row, _)| row.reported);
+        let reported = BUILTIN_SETTINGS.iter().zip(&self.values.builtin).filter(|(row, _)| row.is_reported_to_client);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
 
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
-    pub(super) fn spelling(&self, name: &str) -> String {
-        match slot_of(name) {
-            Ok(SettingSlot::BuiltIn(at)) => BUILTIN_SETTINGS[at].name.to_owned(),
-            Ok(SettingSlot::Ignored(ignored)) => ignored.name.to_owned(),
-            Ok(SettingSlot::Custom(key)) => self.spellings.get(&key).cloned().unwrap_or(key),
+    pub(super) fn display_name(&self, name: &str) -> String {
+        match locate_setting(name) {
+            Ok(SettingLocation::BuiltIn(at)) => BUILTIN_SETTINGS[at].name.to_owned(),
+            Ok(SettingLocation::Ignored(ignored)) => ignored.name.to_owned(),
+            Ok(SettingLocation::Custom(key)) => self.custom_name_spellings.get(&key).cloned().unwrap_or(key),
             Err(_) => name.to_lowercase(),
         }
     }
@@ -693,21 +716,21 @@ impl Settings {
     /// Stores the value of the custom setting `key`. A new one keeps the spelling of `name` for the whole session.
     fn store_custom(&mut self, key: String, name: &str, value: String) {
         if name != key && !self.values.custom.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
-            Arc::make_mut(&mut self.spellings).insert(key.clone(), pg::settings::folded_name(name));
+            Arc::make_mut(&mut self.custom_name_spellings).insert(key.clone(), pg::settings::folded_name(name));
         }
         Arc::make_mut(&mut self.values).custom.insert(key, value);
-        self.share_custom_settings();
+        self.copy_custom_to_format_settings();
     }
 
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
-        match slot_of(name)? {
-            SettingSlot::BuiltIn(at) => Ok(&self.values.builtin[at]),
-            SettingSlot::Custom(key) => {
+        match locate_setting(name)? {
+            SettingLocation::BuiltIn(at) => Ok(&self.values.builtin[at]),
+            SettingLocation::Custom(key) => {
                 let value = self.values.custom.get(&key).map(String::as_str);
                 value.or_else(|| pg::extensions::default_setting(&key)).ok_or_else(|| unknown_setting_error(name))
             }
-            SettingSlot::Ignored(ignored) => {
+            SettingLocation::Ignored(ignored) => {
                 Ok(self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
             }
         }
@@ -720,9 +743,9 @@ impl Settings {
             (ignored.name, self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
         };
 
-        let mut all: Vec<_> = rows.chain(ignored_settings::all_ignored().iter().map(ignored)).collect();
+        let mut all: Vec<_> = rows.chain(ignored_settings::all_ignored_settings().iter().map(ignored)).collect();
         all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
-        all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
+        all.retain(|(name, _)| !guc_flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
@@ -731,7 +754,7 @@ impl Settings {
     pub(super) fn non_default_planner_settings(&self) -> Vec<(&'static str, String)> {
         let default = Settings::default();
         let is_listed = |name: &str, value: &str| {
-            (name == COLUMNAR_SETTING || flags_of(name).any(|flag| flag == "EXPLAIN"))
+            (name == COLUMNAR_SETTING || guc_flags_of(name).any(|flag| flag == "EXPLAIN"))
                 && default.show(name).ok() != Some(value)
         };
         self.all()
@@ -741,41 +764,43 @@ impl Settings {
     }
 
     /// Reserves the prefix `plpgsql.`. Removes the custom settings that are not PL/pgSQL's, and returns them.
-    pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
-        self.reserves_plpgsql = true;
+    pub(super) fn reserve_plpgsql_prefix(&mut self) -> Vec<String> {
+        self.is_plpgsql_prefix_reserved = true;
         let unknown =
             Vec::from_iter(self.values.custom.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
         Arc::make_mut(&mut self.values).custom.retain(|name, _| !unknown.contains(name));
-        self.share_custom_settings();
+        self.copy_custom_to_format_settings();
         unknown
     }
 
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
-        check_custom_name(name, self.reserves_plpgsql)?;
-        match slot_of(name)? {
-            SettingSlot::BuiltIn(at) => {
+        check_custom_name(name, self.is_plpgsql_prefix_reserved)?;
+        match locate_setting(name)? {
+            SettingLocation::BuiltIn(at) => {
                 let value = self.canonical_value(&BUILTIN_SETTINGS[at], value)?;
                 // From now on the session has its own value, and no longer follows ALTER SYSTEM.
-                if !self.values.assigned[at] {
-                    Arc::make_mut(&mut self.values).assigned[at] = true;
+                if !self.values.is_explicitly_set[at] {
+                    Arc::make_mut(&mut self.values).is_explicitly_set[at] = true;
                 }
-                Ok(self.store(at, value))
+                Ok(self.store_builtin(at, value))
             }
-            SettingSlot::Custom(key)
+            SettingLocation::Custom(key)
                 if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) =>
             {
                 self.store_custom(key, name, value?);
                 Ok(None)
             }
-            SettingSlot::Custom(key) => {
+            SettingLocation::Custom(key) => {
                 if self.values.custom.len() >= MAX_CUSTOM_SETTINGS && !self.values.custom.contains_key(&key) {
                     let message = format!("a session has at most {MAX_CUSTOM_SETTINGS} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
 
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
-                if key == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
+                if key == VARIABLE_CONFLICT_SETTING
+                    && !["", "error", "use_variable", "use_column"].iter().any(is_choice)
+                {
                     return Err(invalid_value_error(&key, value)
                         .with_hint("Available values: error, use_variable, use_column."));
                 }
@@ -786,14 +811,14 @@ impl Settings {
                 self.store_custom(key, name, value.to_owned());
                 Ok(None)
             }
-            SettingSlot::Ignored(ignored) if ignored.is_read_only() => Err(cannot_change_error(ignored.name)),
-            SettingSlot::Ignored(ignored) => {
+            SettingLocation::Ignored(ignored) if ignored.is_read_only() => Err(read_only_setting_error(ignored.name)),
+            SettingLocation::Ignored(ignored) => {
                 let value = ignored
                     .canonical_value(value)
                     .ok_or_else(|| with_allowed_values_hint(ignored.name, invalid_value_error(ignored.name, value)))?;
-                let value = canonical_amount(ignored.name, &value)?;
+                let value = format_with_largest_unit(ignored.name, &value)?;
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
-                self.share_custom_settings();
+                self.copy_custom_to_format_settings();
                 Ok(None)
             }
         }
@@ -801,31 +826,31 @@ impl Settings {
 
     /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
     pub(super) fn set_unchecked(&mut self, name: &str, value: String) {
-        if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
+        if let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) {
             Arc::make_mut(&mut self.values).builtin[at] = value;
         }
     }
 
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
-        check_custom_name(name, self.reserves_plpgsql)?;
-        match slot_of(name)? {
-            SettingSlot::BuiltIn(at) if BUILTIN_SETTINGS[at].kind == SettingKind::Fixed => {
-                Err(cannot_change_error(BUILTIN_SETTINGS[at].name))
+        check_custom_name(name, self.is_plpgsql_prefix_reserved)?;
+        match locate_setting(name)? {
+            SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].kind == SettingKind::Fixed => {
+                Err(read_only_setting_error(BUILTIN_SETTINGS[at].name))
             }
-            SettingSlot::Ignored(ignored) if ignored.is_read_only() => Err(cannot_change_error(ignored.name)),
-            SettingSlot::BuiltIn(at) => Ok(self.restore_one(&Arc::clone(&self.reset_values), at)),
-            SettingSlot::Custom(key) => {
+            SettingLocation::Ignored(ignored) if ignored.is_read_only() => Err(read_only_setting_error(ignored.name)),
+            SettingLocation::BuiltIn(at) => Ok(self.restore_builtin(&Arc::clone(&self.reset_values), at)),
+            SettingLocation::Custom(key) => {
                 let value = self.reset_values.custom.get(&key).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
                 self.store_custom(key, name, value.unwrap_or_default());
                 Ok(None)
             }
-            SettingSlot::Ignored(ignored) => {
+            SettingLocation::Ignored(ignored) => {
                 let value =
                     self.reset_values.custom.get(ignored.name).map_or(ignored.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
-                self.share_custom_settings();
+                self.copy_custom_to_format_settings();
                 Ok(None)
             }
         }
@@ -834,7 +859,7 @@ impl Settings {
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
         let mut start = Values(Arc::clone(&self.reset_values));
-        start.copy_setting(SESSION_AUTHORIZATION, self);
+        start.copy_setting(SESSION_AUTHORIZATION_SETTING, self);
         self.restore(&start)
     }
 
@@ -858,15 +883,15 @@ impl Settings {
             *value = values.0.custom.get(name).map_or(default, String::as_str).to_owned();
         }
 
-        self.share_custom_settings();
-        self.restore_all(&values.0)
+        self.copy_custom_to_format_settings();
+        self.restore_all_builtins(&values.0)
     }
 
     /// Removes the custom settings that `values` lacks. A rollback only empties them.
     pub(super) fn remove_custom_not_in(&mut self, values: &Values) {
         if self.values.custom.len() > values.0.custom.len() {
             Arc::make_mut(&mut self.values).custom.retain(|name, _| values.0.custom.contains_key(name));
-            self.share_custom_settings();
+            self.copy_custom_to_format_settings();
         }
     }
 
@@ -899,7 +924,7 @@ impl Settings {
 
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
     /// without access to the session can read them.
-    fn share_custom_settings(&mut self) {
+    fn copy_custom_to_format_settings(&mut self) {
         let mut all = self.values.custom.clone();
         let of_xml = ["xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
@@ -914,13 +939,13 @@ impl Settings {
 
     /// Shows the locale of the database in `lc_collate` and `lc_ctype`, which clients of PostgreSQL 15 ask for.
     pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
-        self.store(POSITIONS["lc_collate"], locale.collate);
-        self.store(POSITIONS["lc_ctype"], locale.ctype);
+        self.store_builtin(POSITIONS["lc_collate"], locale.collate);
+        self.store_builtin(POSITIONS["lc_ctype"], locale.ctype);
     }
 
     /// Stores the valid value of the built-in setting at this index of [`BUILTIN_SETTINGS`], and updates what is
     /// derived from it. Returns the change if ParameterStatus reports this setting.
-    fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
+    fn store_builtin(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.builtin[at] == value {
             return None;
         }
@@ -928,25 +953,25 @@ impl Settings {
         Arc::make_mut(&mut self.values).builtin[at] = value;
         self.generation += 1;
         if ANALYSIS_SETTINGS.contains(&BUILTIN_SETTINGS[at].name) {
-            self.analysis_key = self.values.analysis_key();
+            self.plan_cache_key = self.values.plan_cache_key();
         }
 
         let value = self.values.builtin[at].clone();
-        self.update_parsed(BUILTIN_SETTINGS[at].name, &value);
-        BUILTIN_SETTINGS[at].reported.then(|| (BUILTIN_SETTINGS[at].name.to_owned(), value))
+        self.update_parsed_value(BUILTIN_SETTINGS[at].name, &value);
+        BUILTIN_SETTINGS[at].is_reported_to_client.then(|| (BUILTIN_SETTINGS[at].name.to_owned(), value))
     }
 
     /// Updates the typed copy of the built-in setting `name`, if it has one, after its text has become `value`.
-    fn update_parsed(&mut self, name: &str, value: &str) {
+    fn update_parsed_value(&mut self, name: &str, value: &str) {
         match name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
-            SEARCH_PATH => self.search_path = oids::split_list(value).into(),
-            ROLE | SESSION_AUTHORIZATION => self.update_user_names(),
-            REPLICATION_ROLE => self.parsed.rewriting.is_replica_role = value == "replica",
+            SEARCH_PATH_SETTING => self.search_path = oids::split_list(value).into(),
+            ROLE_SETTING | SESSION_AUTHORIZATION_SETTING => self.update_user_names(),
+            REPLICATION_ROLE_SETTING => self.parsed.query_rewrite.is_replica_role = value == "replica",
             "restrict_nonsystem_relation_kind" => {
-                self.parsed.rewriting.restricts_views = value.to_lowercase().contains("view")
+                self.parsed.query_rewrite.restricts_views = value.to_lowercase().contains("view")
             }
-            "row_security" => self.parsed.rewriting.row_security = value == "on",
+            "row_security" => self.parsed.query_rewrite.row_security = value == "on",
             "client_encoding" => {
                 self.parsed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
             }
@@ -982,14 +1007,14 @@ impl Settings {
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
-            "xmlbinary" | "xmloption" => self.share_custom_settings(),
+            "xmlbinary" | "xmloption" => self.copy_custom_to_format_settings(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
-            name if log_settings::NAMES.contains(&name) => {
+            name if log_settings::LOG_SETTING_NAMES.contains(&name) => {
                 self.parsed.log = LogSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
-            name if connection_settings::NAMES.contains(&name) => {
-                self.connection = ConnectionSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
+            name if connection_settings::CONNECTION_SETTING_NAMES.contains(&name) => {
+                self.socket_settings = ConnectionSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
             _ => {}
         }
@@ -999,10 +1024,12 @@ impl Settings {
     fn canonical_value(&self, row: &SettingDefinition, value: &str) -> SqlResult<String> {
         let invalid = || invalid_value_error(row.name, value);
         Ok(match row.kind {
-            SettingKind::Fixed => return Err(cannot_change_error(row.name)),
+            SettingKind::Fixed => return Err(read_only_setting_error(row.name)),
             SettingKind::Free => value.to_owned(),
             SettingKind::Seed => parse_seed(value).map(|_| row.default.to_owned())?,
-            SettingKind::DefaultOnly if row.name == WITH_OIDS && ignored_settings::parse_bool(value) == Some(true) => {
+            SettingKind::DefaultOnly
+                if row.name == WITH_OIDS_SETTING && ignored_settings::parse_bool(value) == Some(true) =>
+            {
                 return Err(SqlError::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
                     "tables declared WITH OIDS are not supported",
@@ -1017,7 +1044,7 @@ impl Settings {
                 }
                 row.default.to_owned()
             }
-            SettingKind::AnyOf(words) if values::is_list_of(words, value) => value.to_owned(),
+            SettingKind::AnyOf(words) if values::lists_only_words(words, value) => value.to_owned(),
             SettingKind::AnyOf(_) => return Err(invalid()),
             SettingKind::OneOf(words) => {
                 let lower = value.to_lowercase();
@@ -1028,7 +1055,7 @@ impl Settings {
                 };
                 if !words.contains(&word) && (words, word) != (MESSAGE_LEVELS, INFO_LEVEL) {
                     let hint = format!("Available values: {}.", words.join(", "));
-                    return Err(if row.kind == BOOL { invalid() } else { invalid().with_hint(hint) });
+                    return Err(if row.kind == BOOL_KIND { invalid() } else { invalid().with_hint(hint) });
                 }
                 word.to_owned()
             }
@@ -1052,7 +1079,7 @@ impl Settings {
             }
             SettingKind::SocketOption => {
                 let unit = DESCRIBED.get(row.name).map_or("", |description| description.unit);
-                let number = convert_to_unit(&canonical_amount(row.name, value.trim())?, unit);
+                let number = convert_to_unit(&format_with_largest_unit(row.name, value.trim())?, unit);
                 if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
             }
             SettingKind::BytesOrUnlimited => {

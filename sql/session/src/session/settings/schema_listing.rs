@@ -4,12 +4,12 @@
 //! question as such a program, so only the client's name tells them apart. Scripts run in psql too. They mostly use
 //! views such as `information_schema.tables`, or loops in DO blocks, which psql's own commands never do.
 
-use super::{SettingDefinition, SettingKind, Settings, define};
+use super::{SettingDefinition, SettingKind, Settings, define_setting};
 
 const LIST_SCHEMA_SETTING: &str = "flaredb.list_schema";
 
-pub(super) const DEFINITION: SettingDefinition =
-    define(LIST_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
+pub(super) const LIST_SCHEMA_DEFINITION: SettingDefinition =
+    define_setting(LIST_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
 
 impl Settings {
     /// Returns whether a scan of a system table sees the schema `flaredb`. `is_direct` says that the client's own

@@ -11,51 +11,51 @@ use pg::extensions::pg_cron;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    BUILTIN_SETTINGS, MAX_PREPARED_XACTS_SETTING, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingSlot,
-    Settings, StoredValues, slot_of, values::duration_or_off,
+    BUILTIN_SETTINGS, MAX_PREPARED_XACTS_SETTING, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation,
+    Settings, StoredValues, locate_setting, values::canonical_duration_or_off,
 };
-use crate::session::functions::is_transaction_mode;
+use crate::session::functions::is_transaction_mode_setting;
 
 /// Defines a setting of `pg_cron`, which no session can change.
-pub(super) const fn define_cron(setting: pg_cron::Setting) -> SettingDefinition {
-    super::define(setting.name, setting.default, SettingKind::Fixed, false)
+pub(super) const fn define_cron_setting(setting: pg_cron::Setting) -> SettingDefinition {
+    super::define_setting(setting.name, setting.default, SettingKind::Fixed, false)
 }
 
 /// Returns the kind of values that ALTER SYSTEM takes for a setting of `pg_cron`; `None` for any other setting.
-fn cron_kind(name: &str) -> Option<SettingKind> {
+fn cron_setting_kind(name: &str) -> Option<SettingKind> {
     Some(match name.strip_prefix("cron.")? {
         "database_name" => SettingKind::Free,
         "timezone" => SettingKind::TimeZone,
         "max_running_jobs" => SettingKind::Integer(0, 1000),
-        _ => super::BOOL,
+        _ => super::BOOL_KIND,
     })
 }
 
 impl SettingDefinition {
-    /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,
-    /// nor those that belong to one transaction or to one client's byte stream.
-    fn is_system_wide(&self) -> bool {
+    /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no
+    /// effect, nor those that belong to one transaction or to one client's byte stream.
+    fn allows_alter_system(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
             || [KEEP_TIME, MAX_PREPARED_XACTS_SETTING].contains(&self.name)
-            || cron_kind(self.name).is_some();
-        is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode(self.name)
+            || cron_setting_kind(self.name).is_some();
+        is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode_setting(self.name)
     }
 }
 
 /// A validated assignment of ALTER SYSTEM.
-pub(in crate::session) struct SystemAssignment {
+pub(in crate::session) struct AlterSystemAssignment {
     /// The setting's name, in PostgreSQL's spelling.
     pub name: &'static str,
     /// The value as SHOW prints it; `None` for RESET.
     pub value: Option<String>,
 }
 
-impl SystemAssignment {
-    /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for an
-    /// invalid value.
+impl AlterSystemAssignment {
+    /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for
+    /// an invalid value.
     pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
-        let row = match slot_of(name)? {
-            SettingSlot::BuiltIn(at) if BUILTIN_SETTINGS[at].is_system_wide() => &BUILTIN_SETTINGS[at],
+        let row = match locate_setting(name)? {
+            SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].allows_alter_system() => &BUILTIN_SETTINGS[at],
             _ => {
                 let others = placement::PARAMETERS.join(", ");
                 let hint =
@@ -65,9 +65,9 @@ impl SystemAssignment {
         };
 
         let checked = |value: &str| match row.name {
-            KEEP_TIME => duration_or_off(row.name, value),
-            name if let Some(kind) = cron_kind(name) => {
-                Settings::default().canonical_value(&super::define(name, row.default, kind, false), value)
+            KEEP_TIME => canonical_duration_or_off(row.name, value),
+            name if let Some(kind) = cron_setting_kind(name) => {
+                Settings::default().canonical_value(&super::define_setting(name, row.default, kind, false), value)
             }
             MAX_PREPARED_XACTS_SETTING => {
                 let settable = SettingDefinition { kind: SettingKind::Integer(0, 262_143), ..*row };
@@ -75,19 +75,22 @@ impl SystemAssignment {
             }
             _ => Settings::default().canonical_value(row, value),
         };
-        Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
+        Ok(AlterSystemAssignment { name: row.name, value: value.map(checked).transpose()? })
     }
 }
 
 impl Settings {
-    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if they
-    /// are unchanged, and otherwise the changes to report.
-    pub(in crate::session) fn reload(&mut self, roles: &Arc<Roles>) -> Option<Vec<(String, String)>> {
-        if self.system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles)) {
+    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if
+    /// they are unchanged, and otherwise the changes to report.
+    pub(in crate::session) fn apply_alter_system_values(
+        &mut self,
+        roles: &Arc<Roles>,
+    ) -> Option<Vec<(String, String)>> {
+        if self.alter_system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles)) {
             return None;
         }
 
-        let is_same = match self.system_values.replace(Arc::clone(roles)) {
+        let is_same = match self.alter_system_values.replace(Arc::clone(roles)) {
             Some(before) => before.system_settings == roles.system_settings,
             None => roles.system_settings.is_empty(),
         };
@@ -96,57 +99,59 @@ impl Settings {
         }
 
         // Restoring the present values looks up each inherited one anew.
-        Some(self.restore_all(&Arc::clone(&self.values)))
+        Some(self.restore_all_builtins(&Arc::clone(&self.values)))
     }
 
     /// Gives all built-in settings their values in `saved`, and returns the changes to report.
-    pub(super) fn restore_all(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
-        Arc::make_mut(&mut self.values).assigned = saved.assigned;
+    pub(super) fn restore_all_builtins(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).is_explicitly_set = saved.is_explicitly_set;
         let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_value(saved, *at);
         let changed = Vec::from_iter((0..BUILTIN_SETTINGS.len()).filter(is_changed));
 
         let mut changes = Vec::new();
         for at in changed {
-            changes.extend(self.restore_one(saved, at));
+            changes.extend(self.restore_builtin(saved, at));
         }
         changes
     }
 
     /// Gives the setting at this index of [`BUILTIN_SETTINGS`] its value in `saved`, and returns the change to report.
-    pub(super) fn restore_one(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
-        if self.values.assigned[at] != saved.assigned[at] {
-            Arc::make_mut(&mut self.values).assigned[at] = saved.assigned[at];
+    pub(super) fn restore_builtin(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
+        if self.values.is_explicitly_set[at] != saved.is_explicitly_set[at] {
+            Arc::make_mut(&mut self.values).is_explicitly_set[at] = saved.is_explicitly_set[at];
         }
         let value = self.saved_value(saved, at).to_owned();
-        self.store(at, value)
+        self.store_builtin(at, value)
     }
 
     /// Makes a built-in setting follow ALTER SYSTEM again.
     pub(super) fn inherit_system_value(&mut self, name: &str) {
-        let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) else { return };
-        if self.values.assigned[at] {
-            Arc::make_mut(&mut self.values).assigned[at] = false;
-            let value = self.system_value(&BUILTIN_SETTINGS[at]).unwrap_or(BUILTIN_SETTINGS[at].default).to_owned();
-            self.store(at, value);
+        let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) else { return };
+        if self.values.is_explicitly_set[at] {
+            Arc::make_mut(&mut self.values).is_explicitly_set[at] = false;
+            let value =
+                self.alter_system_value(&BUILTIN_SETTINGS[at]).unwrap_or(BUILTIN_SETTINGS[at].default).to_owned();
+            self.store_builtin(at, value);
         }
     }
 
-    fn system_value(&self, row: &SettingDefinition) -> Option<&str> {
-        self.system_values.as_ref()?.system_settings.get(row.name).map(String::as_str)
+    fn alter_system_value(&self, row: &SettingDefinition) -> Option<&str> {
+        self.alter_system_values.as_ref()?.system_settings.get(row.name).map(String::as_str)
     }
 
-    /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed it.
+    /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed
+    /// it.
     fn saved_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
         let row = &BUILTIN_SETTINGS[at];
         let stored = saved.builtin[at].as_str();
-        if saved.assigned[at] {
+        if saved.is_explicitly_set[at] {
             return stored;
         }
 
-        match self.system_value(row) {
+        match self.alter_system_value(row) {
             Some(value) => value,
             // The saved value came from an ALTER SYSTEM that has been reset since.
-            None if stored != row.default && row.is_system_wide() => row.default,
+            None if stored != row.default && row.allows_alter_system() => row.default,
             None => stored,
         }
     }
@@ -161,10 +166,10 @@ mod tests {
     fn alter_system(settings: &mut Settings, assignments: &[(&str, &str)]) -> Option<Vec<(String, String)>> {
         let mut roles = Roles::default();
         for (name, value) in assignments {
-            let SystemAssignment { name, value } = SystemAssignment::new(name, Some(value)).unwrap();
+            let AlterSystemAssignment { name, value } = AlterSystemAssignment::new(name, Some(value)).unwrap();
             roles.system_settings.insert(name.to_owned(), value.unwrap());
         }
-        settings.reload(&Arc::new(roles))
+        settings.apply_alter_system_values(&Arc::new(roles))
     }
 
     #[test]
@@ -180,8 +185,8 @@ mod tests {
         settings.restore(&before);
         assert_eq!(seconds(&settings), Some(3), "a rollback does not undo ALTER SYSTEM");
 
-        settings.enter_frame(&[("lock_timeout", "9s".to_owned())], None).unwrap();
-        settings.leave_frames(0);
+        settings.enter_function_frame(&[("lock_timeout", "9s".to_owned())], None).unwrap();
+        settings.leave_function_frames(0);
         alter_system(&mut settings, &[("lock_timeout", "4s")]);
         assert_eq!(seconds(&settings), Some(4), "a function's SET clause leaves nothing behind");
         settings.set("lock_timeout", "0").unwrap();
@@ -194,7 +199,11 @@ mod tests {
     #[test]
     fn settings_without_a_cluster_wide_meaning_are_refused() {
         for name in ["work_mem", "jit", "port", "role", "client_encoding", "transaction_isolation", "app.user"] {
-            assert_eq!(SystemAssignment::new(name, None).err().map(|error| error.sqlstate.0), Some("0A000"), "{name}");
+            assert_eq!(
+                AlterSystemAssignment::new(name, None).err().map(|error| error.sqlstate.0),
+                Some("0A000"),
+                "{name}"
+            );
         }
     }
 }

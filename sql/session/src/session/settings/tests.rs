@@ -6,10 +6,12 @@ use super::*;
 #[test]
 fn every_setting_of_postgresql_says_who_may_change_it() {
     let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
-    let undescribed = undescribed.into_iter().filter(|name| super::descriptions::context_of(name).is_empty());
-    let expected = [COLUMNAR_SETTING, DISTRIBUTE_SETTING, READ_FROM_SETTING, TRACE_SAMPLE_RATE];
+    let undescribed = undescribed.into_iter().filter(|name| super::descriptions::guc_context_of(name).is_empty());
+    let expected = [COLUMNAR_SETTING, DISTRIBUTE_SETTING, READ_FROM_SETTING, TRACE_SAMPLE_RATE_SETTING];
     assert_eq!(Vec::from_iter(undescribed), expected);
-    assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));
+    assert!(
+        needs_superuser(REPLICATION_ROLE_SETTING) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem")
+    );
 }
 
 fn started(startup: &[(String, String)]) -> SqlResult<Settings> {

@@ -67,8 +67,8 @@ pub(crate) fn parse_seed(value: &str) -> SqlResult<f64> {
 }
 
 /// Returns the error 55P02 for a setting that no session can change.
-pub(crate) fn cannot_change_error(name: &str) -> SqlError {
-    let when = match super::descriptions::context_of(name) {
+pub(crate) fn read_only_setting_error(name: &str) -> SqlError {
+    let when = match super::descriptions::guc_context_of(name) {
         "postmaster" => " without restarting the server",
         "sighup" => " now",
         _ => "",
@@ -158,7 +158,7 @@ pub(crate) fn format_duration(milliseconds: u64) -> String {
 }
 
 /// Returns a duration, or -1 for "off", as SHOW prints it. Fails with 22023 for another value.
-pub(crate) fn duration_or_off(name: &str, value: &str) -> SqlResult<String> {
+pub(crate) fn canonical_duration_or_off(name: &str, value: &str) -> SqlResult<String> {
     match value.trim() {
         "-1" => Ok("-1".to_owned()),
         _ => duration(value).map(format_duration).ok_or_else(|| invalid_value_error(name, value)),
@@ -171,6 +171,6 @@ pub(crate) fn parse_timeout(value: &str) -> Option<Duration> {
 }
 
 /// Returns true if `value` is empty, or lists only `words`, separated by commas and in any case.
-pub(super) fn is_list_of(words: &[&str], value: &str) -> bool {
+pub(super) fn lists_only_words(words: &[&str], value: &str) -> bool {
     value.trim().is_empty() || value.split(',').all(|word| words.contains(&word.trim().to_lowercase().as_str()))
 }

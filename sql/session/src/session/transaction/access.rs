@@ -38,9 +38,9 @@ impl TransactionAccess<'_> {
         }
 
         let has_begun = self.ensure_open()?.txn.is_some();
-        let txn = self.locking_txn().await?;
+        let txn = self.kv_txn_for_locks().await?;
         // Logical decoding must record this statement's writes under the current catalog.
-        self.transaction.update_recorder(&txn, self.catalog, self.backend);
+        self.transaction.update_change_recorder(&txn, self.catalog, self.backend);
 
         // A KV transaction that has just begun has a fresh snapshot already.
         let open = self.ensure_open()?;
@@ -62,7 +62,7 @@ impl TransactionAccess<'_> {
 
     /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
     /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
-    pub(crate) fn snapshot_before_wait(&mut self) -> BoxFuture<'_, SqlResult<Option<Timestamp>>> {
+    pub(crate) fn take_snapshot_before_lock_wait(&mut self) -> BoxFuture<'_, SqlResult<Option<Timestamp>>> {
         Box::pin(async move {
             let open = self.ensure_open()?;
             if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
@@ -74,7 +74,7 @@ impl TransactionAccess<'_> {
 
     /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
     /// read.
-    pub(crate) async fn locking_txn(&mut self) -> SqlResult<Txn> {
+    pub(crate) async fn kv_txn_for_locks(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
         let open = self.ensure_open()?;
         if let Some(txn) = &open.txn {
@@ -89,7 +89,7 @@ impl TransactionAccess<'_> {
             Isolation::Serializable => client.begin_serializable().await?,
         };
 
-        self.adopt_txn(&txn)?;
+        self.attach_kv_txn(&txn)?;
         Ok(txn)
     }
 
@@ -104,13 +104,13 @@ impl TransactionAccess<'_> {
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
         {
-            self.adopt_txn(&txn)?;
+            self.attach_kv_txn(&txn)?;
         }
         Ok(())
     }
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
-    pub(crate) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
+    pub(crate) fn attach_kv_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.ensure_open()?;
         open.txn = Some(txn.clone());
         open.first_snapshot = FirstSnapshot::AtFirstRead;
@@ -137,7 +137,7 @@ impl TransactionAccess<'_> {
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
         // Tables that were rewritten after the snapshot are read from their old storage.
-        self.transaction.add_old_snapshots(&mut reader);
+        self.transaction.register_rewritten_tables(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
@@ -158,7 +158,7 @@ impl TransactionAccess<'_> {
 
     /// Returns a table reader like [`Self::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
     /// `tables` makes it unreadable at that snapshot.
-    pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
+    pub(crate) async fn reader_at_new_snapshot(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let reader = reader.at_fresh_snapshot();
 
@@ -172,7 +172,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Returns the row locking options of the running statement.
-    pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+    pub(crate) fn row_lock_options(&mut self, sql: &str) -> SqlResult<RowLocking> {
         let timeout = self.settings.parsed.lock_timeout;
         let isolation = self.ensure_open()?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
@@ -202,7 +202,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
-    pub(crate) fn rebase(&mut self) {
+    pub(crate) fn rebase_schema_changes(&mut self) {
         let current = self.catalog.of(self.backend.database.id);
         if let TransactionState::Open(open) = &mut self.transaction.state
             && let Some(pending) = &mut open.pending

@@ -41,7 +41,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Fails with 25006 if a key plan (direct key accesses) would write or lock rows in a read-only transaction.
-    pub(crate) fn check_plan_access(&mut self, plan: &StatementPlan) -> SqlResult<()> {
+    pub(crate) fn check_key_plan_access_mode(&mut self, plan: &StatementPlan) -> SqlResult<()> {
         match &plan.kind {
             PlanKind::Key(key) if plan.writes => {
                 let command = match &**key {
@@ -58,7 +58,7 @@ impl TransactionAccess<'_> {
 
     /// Fails with 25006 if an analysed query writes or locks rows in a read-only transaction. Temporary tables are
     /// exempt, unless the transaction reads a past snapshot.
-    pub(crate) fn check_query_access(&mut self, query: &CachedQuery) -> SqlResult<()> {
+    pub(crate) fn check_query_access_mode(&mut self, query: &CachedQuery) -> SqlResult<()> {
         let is_temporary = |oid: u32| {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
             schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
@@ -77,7 +77,7 @@ impl TransactionAccess<'_> {
 
     /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it
     /// before evaluating expressions outside of a query.
-    pub(crate) fn propagate_read_only(&mut self) -> SqlResult<()> {
+    pub(crate) fn propagate_read_only_to_sequences(&mut self) -> SqlResult<()> {
         self.check_access_mode(|_| None)
     }
 

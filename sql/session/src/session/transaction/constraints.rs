@@ -30,7 +30,7 @@ impl Session {
                 let catalog = self.snapshot();
                 let mut ids = Vec::with_capacity(names.len());
                 for name in names {
-                    ids.extend(deferrable_ids(&catalog, name, statement.deferred)?);
+                    ids.extend(deferrable_constraint_ids(&catalog, name, statement.deferred)?);
                 }
                 Some(ids)
             }
@@ -55,14 +55,14 @@ impl Session {
 
         if !statement.deferred {
             let includes_deferred = false;
-            self.check_deferred("SET CONSTRAINTS", includes_deferred).await?;
+            self.check_deferred_constraints("SET CONSTRAINTS", includes_deferred).await?;
         }
         Ok(RunningStatement::completed("SET CONSTRAINTS"))
     }
 
     /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
     /// every pending check.
-    pub(crate) async fn check_deferred(&mut self, sql: &str, all: bool) -> SqlResult<()> {
+    pub(crate) async fn check_deferred_constraints(&mut self, sql: &str, all: bool) -> SqlResult<()> {
         if self.transaction.as_open_mut().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
@@ -87,7 +87,7 @@ impl Session {
             // The enforcer runs checks by itself until it reaches a step that needs the session.
             match run_interruptible(self, enforcer.advance(&mut queue, &settings)).await? {
                 Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
-                Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
+                Some(Step::Trigger(event)) => self.fire_deferred_trigger(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
                     // Expressions may call users' functions, which run only on the session's dedicated thread.
                     gateway::thread::enter().await?;
@@ -107,7 +107,7 @@ impl Session {
 impl TransactionAccess<'_> {
     /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
     pub fn constraint_state(&mut self, sql: &str) -> SqlResult<ConstraintState> {
-        let locking = self.row_locking(sql)?;
+        let locking = self.row_lock_options(sql)?;
         let catalog = self.snapshot();
         let replica = self.settings.session_roles().replica;
         let spill = self.transaction.cumulative.spill.clone();
@@ -120,9 +120,9 @@ impl TransactionAccess<'_> {
 /// Returns the ids of the deferrable constraints called `name`, for SET CONSTRAINTS. An unqualified name is looked up
 /// in the first schema on the search path that has any constraint of this name (manual, SET CONSTRAINTS).
 ///
-/// Fails with 3F000 for an unknown schema, with 42704 for an unknown constraint, and with 42809 if `defer` is set and one
-/// of the constraints is not deferrable.
-fn deferrable_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -> SqlResult<Vec<u32>> {
+/// Fails with 3F000 for an unknown schema, with 42704 for an unknown constraint, and with 42809 if `defer` is set and
+/// one of the constraints is not deferrable.
+fn deferrable_constraint_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -> SqlResult<Vec<u32>> {
     let searched = catalog.searched();
     let schemas = match name.schema.as_deref().map(|schema| searched.meant(schema)) {
         Some(schema) if catalog.has_schema(schema) || schema == &*searched.temporary => vec![schema],

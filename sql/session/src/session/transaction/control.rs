@@ -18,23 +18,23 @@ use crate::session::{
 impl Session {
     /// Runs a statement about the transaction, and returns its command tag. `single` means that it is alone in its
     /// message and outside of a transaction.
-    pub(crate) async fn control_transaction(
+    pub(crate) async fn run_transaction_statement(
         &mut self,
         control: &TransactionControl,
         single: bool,
     ) -> SqlResult<&'static str> {
         match control {
             TransactionControl::Modes(modes) if modes.scope == ModeScope::Begin => {
-                self.transaction().begin(modes).map(|()| "BEGIN")
+                self.transaction().run_begin(modes).map(|()| "BEGIN")
             }
             TransactionControl::Modes(modes) => {
-                set_characteristics(&mut self.settings_editor(), modes, single).map(|()| "SET")
+                set_transaction_characteristics(&mut self.settings_editor(), modes, single).map(|()| "SET")
             }
             TransactionControl::ImportSnapshot(identifier) => {
                 Box::pin(self.transaction().import_snapshot(identifier)).await.map(|()| "SET")
             }
-            TransactionControl::Commit { chain } => self.end_block(true, *chain).await,
-            TransactionControl::Rollback { chain } => self.end_block(false, *chain).await,
+            TransactionControl::Commit { chain } => self.run_commit_or_rollback(true, *chain).await,
+            TransactionControl::Rollback { chain } => self.run_commit_or_rollback(false, *chain).await,
             TransactionControl::Prepare(gid) => Box::pin(self.prepare_transaction(gid)).await,
             TransactionControl::FinishPrepared { gid, commits } => Box::pin(self.finish_prepared(gid, *commits)).await,
             TransactionControl::Savepoint(name) => {
@@ -53,7 +53,7 @@ impl Session {
     }
 
     /// Runs COMMIT or ROLLBACK, and returns the command tag of what has happened.
-    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<&'static str> {
+    async fn run_commit_or_rollback(&mut self, commit: bool, chain: bool) -> SqlResult<&'static str> {
         let status = self.transaction.status();
         if status == TransactionStatus::Idle {
             if chain {
@@ -69,7 +69,7 @@ impl Session {
         let commit = commit && status != TransactionStatus::Failed;
         // A commit stores the remaining rows of WITH HOLD cursors. A rollback keeps only those of earlier transactions.
         if commit {
-            self.hold_cursors().await?
+            self.persist_holdable_cursors().await?
         } else {
             self.portals.close_unheld()
         }
@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
-    pub(crate) async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+    pub(crate) async fn end_procedure_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
         // A frame is a call with a SET clause or SECURITY DEFINER. As in PostgreSQL, it cannot span transactions.
         if self.settings.frame_depth() > 0 {
             return Err(invalid_termination().into());
@@ -112,7 +112,7 @@ impl Session {
 
         // Rows that the procedure has read are valid only if their tables' definitions are still current.
         self.transaction.check_schema_current(&self.catalog)?;
-        self.hold_cursors().await?;
+        self.persist_holdable_cursors().await?;
 
         // A retry of the CALL would repeat what the procedure has done up to here.
         self.transaction.note_irreversible_effect();
@@ -121,14 +121,14 @@ impl Session {
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
-    pub(crate) async fn run_control_as_of(
+    pub(crate) async fn run_as_of_transaction_statement(
         &mut self,
         statement: &ControlStatement,
         single: bool,
         as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
         let was_idle = matches!(self.transaction.state, TransactionState::Idle);
-        let running = self.run_control(statement, single).await?;
+        let running = self.run_control_statement(statement, single).await?;
 
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
@@ -152,7 +152,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Runs BEGIN. Inside a transaction block it only warns and applies `modes`.
-    fn begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
+    fn run_begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -185,7 +185,7 @@ impl TransactionAccess<'_> {
         let mut scratch = Settings::default();
         scratch.set(name, value)?;
 
-        match scratch.spelling(name).as_str() {
+        match scratch.display_name(name).as_str() {
             _ if !applies => Ok(()),
             "transaction_isolation" => self.ensure_open()?.set_isolation(Isolation::named(scratch.show(name)?)?),
             "transaction_read_only" => self.set_read_only(scratch.is_on(name)),
@@ -195,7 +195,11 @@ impl TransactionAccess<'_> {
 }
 
 /// Runs SET TRANSACTION or SET SESSION CHARACTERISTICS.
-fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes, single: bool) -> SqlResult<()> {
+fn set_transaction_characteristics(
+    editor: &mut SettingsEditor<'_>,
+    modes: &TransactionModes,
+    single: bool,
+) -> SqlResult<()> {
     if !single {
         // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
         editor.transaction().ensure_open()?;

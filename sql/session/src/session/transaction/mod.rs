@@ -184,13 +184,13 @@ pub(super) enum TransactionState {
     Failed {
         explicit: bool,
         resumable: Option<Box<OpenTransaction>>,
-        modes: Modes,
+        modes: TransactionModes,
     },
 }
 
 /// The modes of a transaction, which AND CHAIN passes on to the next one.
 #[derive(Clone, Copy)]
-pub(super) struct Modes {
+pub(super) struct TransactionModes {
     pub isolation: Isolation,
     pub read_only: bool,
     pub deferrable: bool,
@@ -327,25 +327,27 @@ impl Transaction {
                 deferred: Arc::default(),
             };
             self.state = TransactionState::Open(Box::new(open));
-            self.update_timer(settings, gateway, backend);
+            self.update_timeout_timer(settings, gateway, backend);
         }
         self.as_open_mut().ok_or_else(failed_txn_error)
     }
 
-    /// Starts or stops the open transaction's timer, as `transaction_timeout` says. As in PostgreSQL, a new value does not
-    /// move a timer that runs.
-    pub(super) fn update_timer(&self, settings: &Settings, gateway: &Gateway, backend: &Backend) {
+    /// Starts or stops the open transaction's timer, as `transaction_timeout` says. As in PostgreSQL, a new value does
+    /// not move a timer that runs.
+    pub(super) fn update_timeout_timer(&self, settings: &Settings, gateway: &Gateway, backend: &Backend) {
         if matches!(self.state, TransactionState::Open(_)) {
             backend.cancel.set_transaction_timer(settings.parsed.session_timeouts.transaction, gateway.config());
         }
     }
 
     /// Returns the modes of the open or failed transaction.
-    pub(super) fn modes(&self) -> Option<Modes> {
+    pub(super) fn modes(&self) -> Option<TransactionModes> {
         match &self.state {
-            TransactionState::Open(open) => {
-                Some(Modes { isolation: open.isolation, read_only: open.read_only, deferrable: open.deferrable })
-            }
+            TransactionState::Open(open) => Some(TransactionModes {
+                isolation: open.isolation,
+                read_only: open.read_only,
+                deferrable: open.deferrable,
+            }),
             TransactionState::Failed { modes, .. } => Some(*modes),
             TransactionState::Idle => None,
         }
@@ -389,7 +391,7 @@ impl Transaction {
 
     /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
     /// restore them.
-    pub(super) fn save_settings(&mut self, settings: &Settings) {
+    pub(super) fn save_settings_for_rollback(&mut self, settings: &Settings) {
         if let TransactionState::Open(open) = &mut self.state
             && open.settings.is_none()
         {
@@ -399,7 +401,7 @@ impl Transaction {
     }
 
     /// Records a non-LOCAL change of a setting, so that it survives the commit.
-    pub(super) fn record_setting(&mut self, name: &str, settings: &Settings) {
+    pub(super) fn record_non_local_setting(&mut self, name: &str, settings: &Settings) {
         if let TransactionState::Open(open) = &mut self.state
             && let Some(changed) = &mut open.settings
         {
@@ -486,9 +488,9 @@ impl Session {
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let mut pre_commit = self.check_deferred("COMMIT", true).await;
+            let mut pre_commit = self.check_deferred_constraints("COMMIT", true).await;
             if pre_commit.is_ok() && self.name_resolution.has_temporary {
-                pre_commit = self.run_commit_actions().boxed().await;
+                pre_commit = self.run_on_commit_actions().boxed().await;
             }
             if pre_commit.is_ok() && self.transaction.routines.origin.is_some() {
                 pre_commit = advance_origin(&mut self.transaction()).boxed().await;
@@ -544,7 +546,7 @@ impl Session {
             (None, Some(_)) => match self.gateway.client().begin().await {
                 Ok(txn) => Some(txn),
                 Err(error) => {
-                    self.clean_up_aborted(pending, None);
+                    self.clean_up_after_abort(pending, None);
                     return Err(error.into());
                 }
             },
@@ -561,7 +563,7 @@ impl Session {
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
-        let result = self.transaction().commit_txn(&txn, pending.as_ref(), explicit).await;
+        let result = self.transaction().commit_kv_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
                 self.reset_after_transaction(true);
@@ -591,7 +593,7 @@ impl Session {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let may_have_committed = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-                self.clean_up_aborted(pending.filter(|_| !may_have_committed), queues);
+                self.clean_up_after_abort(pending.filter(|_| !may_have_committed), queues);
                 Err(error)
             }
         }
@@ -612,7 +614,7 @@ impl Session {
             pending = open.pending.take().map(Arc::unwrap_or_clone);
         }
 
-        self.clean_up_aborted(pending, queues);
+        self.clean_up_after_abort(pending, queues);
     }
 
     /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
@@ -653,7 +655,7 @@ impl Session {
     }
 
     /// Discards what an aborted transaction's schema changes have stored, resets the session, and ends the table locks.
-    fn clean_up_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
+    fn clean_up_after_abort(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
             user_types::learn(&self.catalog.of(self.backend.database.id));
@@ -703,7 +705,7 @@ impl Session {
 
         // If the transaction was given an id, make its outcome known to `pg_xact_status`.
         if let Some(xid) = self.backend.ends(committed) {
-            xid::record_outcome(&self.gateway, xid, committed);
+            xid::record_xid_status(&self.gateway, xid, committed);
         }
 
         // Stop `transaction_timeout`, release all transaction-level advisory locks, and drop unsent notifications.
@@ -730,7 +732,7 @@ impl Session {
 
 impl TransactionAccess<'_> {
     /// Writes the schema changes into `txn`, and commits it. Returns the new catalog version, if there is one.
-    async fn commit_txn(
+    async fn commit_kv_txn(
         &mut self,
         txn: &Txn,
         pending: Option<&PendingDdl>,
@@ -770,11 +772,11 @@ impl TransactionAccess<'_> {
         // Conflicts are detected by key. A schema change affects readers of other keys too, so the transaction may not
         // move earlier in the serial order. It also must not overwrite what a prepared transaction has read.
         if self.transaction.isolation(self.settings)? == Isolation::Serializable && txn.write_count() > 0 {
-            if pending.is_some() || self.has_newer_table(txn) {
+            if pending.is_some() || self.has_table_newer_than_snapshot(txn) {
                 txn.keep_commit_order();
             }
             if !PreparedTransactions::admits_serializable(&self.transaction.fence) {
-                Box::pin(self.check_prepared_readers(txn)).await.inspect_err(|_| txn.rollback())?;
+                Box::pin(self.check_prepared_read_conflicts(txn)).await.inspect_err(|_| txn.rollback())?;
             }
         }
 

@@ -27,7 +27,7 @@ impl Transaction {
 
     /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
     /// transaction's cache.
-    pub(crate) fn add_old_snapshots(&self, reader: &mut Reader) {
+    pub(crate) fn register_rewritten_tables(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.old_snapshots {
             if let Some(snapshot) = snapshot {
                 reader.add_old_snapshot(*storage_id, snapshot);
@@ -75,7 +75,7 @@ impl TransactionAccess<'_> {
                 let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
                 self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
             }
-            self.transaction.add_old_snapshots(reader);
+            self.transaction.register_rewritten_tables(reader);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use super::in_implicit_block;
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::advance_origin, xid},
-    protocol::portal::HoldState,
+    protocol::portal::CursorHoldState,
     settings::MAX_PREPARED_XACTS_SETTING,
 };
 
@@ -34,8 +34,8 @@ fn has_temporary_object(changes: &CatalogChanges) -> bool {
 }
 
 impl Session {
-    /// Runs PREPARE TRANSACTION, and returns the command tag of what has happened. The session's transaction ends in any
-    /// case.
+    /// Runs PREPARE TRANSACTION, and returns the command tag of what has happened. The session's transaction ends in
+    /// any case.
     pub(super) async fn prepare_transaction(&mut self, gid: &str) -> SqlResult<&'static str> {
         let status = self.transaction.status();
         if status == TransactionStatus::Idle {
@@ -65,7 +65,7 @@ impl Session {
     /// Does what precedes a commit, stores the open transaction as prepared under `gid`, and leaves the session idle.
     async fn prepare_open_transaction(&mut self, gid: &str) -> SqlResult<()> {
         self.ensure_open_transaction()?;
-        self.check_deferred(PREPARE_TAG, true).await?;
+        self.check_deferred_constraints(PREPARE_TAG, true).await?;
         let limit = self.check_preparable(gid)?;
         self.portals.close_before_commit();
         if self.transaction.routines.origin.is_some() {
@@ -73,14 +73,14 @@ impl Session {
         }
 
         // A transaction at a past snapshot cannot write, so a new one stands in for it.
-        let mut txn = self.transaction().locking_txn().await?;
+        let mut txn = self.transaction().kv_txn_for_locks().await?;
         if txn.is_historical() {
             txn = self.gateway.client().begin().await?;
         }
         // A serializable writer locks the internal table of prepared transactions. That makes concurrent serializable
         // writers check their writes against its reads.
         if txn.is_serializable() && txn.write_count() > 0 {
-            let request = self.settings.lock_request(PREPARE_TAG);
+            let request = self.settings.table_lock_request(PREPARE_TAG);
             self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
         }
 
@@ -147,7 +147,7 @@ impl Session {
         let start_ts = self.ensure_open_transaction()?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
-            (self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared), "a cursor WITH HOLD"),
+            (self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared), "a cursor WITH HOLD"),
             (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
             (changes_schema, "a schema change or TRUNCATE"),
             (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
@@ -191,7 +191,7 @@ impl Session {
         let transactions = self.gateway.prepared()?;
         let record = transactions.finish(gid, commits, &authorize).await?;
         // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
-        xid::record_outcome(&self.gateway, record.xid, commits);
+        xid::record_xid_status(&self.gateway, record.xid, commits);
         self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
         Ok(tag)
     }
@@ -199,7 +199,7 @@ impl Session {
 
 impl TransactionAccess<'_> {
     /// Fails with 40001 if the serializable `txn` writes what a prepared serializable transaction has read.
-    pub(super) async fn check_prepared_readers(&mut self, txn: &Txn) -> SqlResult<()> {
+    pub(super) async fn check_prepared_read_conflicts(&mut self, txn: &Txn) -> SqlResult<()> {
         let gateway = self.gateway;
         let tables = Arc::clone(&self.transaction.tables);
         let transactions = gateway.prepared()?;

@@ -19,7 +19,7 @@ use super::Transaction;
 use crate::session::TransactionAccess;
 
 /// Maximum bytes of a logical message with its prefix. It must fit into one proposal, like a row.
-const MAX_MESSAGE_BYTES: usize = 8 << 20;
+const MAX_LOGICAL_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Records all rows of a table as inserts of `txn`, if that records the table's changes. The table must have a storage
 /// id that only this session knows.
@@ -43,7 +43,7 @@ async fn record_rows_as_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
 impl Transaction {
     /// Gives the recorder of the session's KV transaction `txn` the current catalog. First attaches a recorder if the
     /// database has a publication.
-    pub(crate) fn update_recorder(&mut self, txn: &Txn, catalog: &LeasedCatalog, backend: &Backend) {
+    pub(crate) fn update_change_recorder(&mut self, txn: &Txn, catalog: &LeasedCatalog, backend: &Backend) {
         let Some(open) = self.as_open_mut() else { return };
         let database = backend.database.id;
         let pending = open.pending.as_deref();
@@ -64,12 +64,12 @@ impl Transaction {
 
 impl TransactionAccess<'_> {
     /// Returns the session's KV transaction with an up-to-date recorder, if the table with this id is published.
-    async fn recording_txn(&mut self, table: u32) -> SqlResult<Option<Txn>> {
+    async fn kv_txn_if_published(&mut self, table: u32) -> SqlResult<Option<Txn>> {
         if !self.snapshot().publishes(table) {
             return Ok(None);
         }
-        let txn = self.locking_txn().await?;
-        self.transaction.update_recorder(&txn, self.catalog, self.backend);
+        let txn = self.kv_txn_for_locks().await?;
+        self.transaction.update_change_recorder(&txn, self.catalog, self.backend);
         Ok(Some(txn))
     }
 
@@ -78,7 +78,7 @@ impl TransactionAccess<'_> {
         let tables = Vec::from_iter(truncate::tables(before, statement)?.0.iter().map(|table| table.id));
         // One note lists all truncated tables. It is needed if any of them is published.
         let Some(published) = tables.iter().copied().find(|id| before.publishes(*id)) else { return Ok(()) };
-        let Some(txn) = self.recording_txn(published).await? else { return Ok(()) };
+        let Some(txn) = self.kv_txn_if_published(published).await? else { return Ok(()) };
 
         let truncation =
             Truncation { tables, cascade: statement.cascade, restart_identity: statement.restart_identity };
@@ -90,17 +90,17 @@ impl TransactionAccess<'_> {
 
     /// Stops recording the rows of a new table that is filled before it gets its final name, or becomes a materialized
     /// view.
-    pub(crate) async fn postpone_recording(&mut self, name: &RelationName) -> SqlResult<()> {
+    pub(crate) async fn postpone_change_recording(&mut self, name: &RelationName) -> SqlResult<()> {
         let table = self.snapshot().relation(name)?.id;
-        if let Some(recorder) = self.recording_txn(table).await?.as_ref().and_then(ChangeRecorder::of) {
+        if let Some(recorder) = self.kv_txn_if_published(table).await?.as_ref().and_then(ChangeRecorder::of) {
             recorder.exclude(table);
         }
         Ok(())
     }
 
-    /// Records the rows of the table with this id after [`Self::postpone_recording`], if it is published now.
-    pub(crate) async fn resume_recording(&mut self, table: u32) -> SqlResult<()> {
-        let Some(txn) = self.recording_txn(table).await? else { return Ok(()) };
+    /// Records the rows of the table with this id after [`Self::postpone_change_recording`], if it is published now.
+    pub(crate) async fn resume_change_recording(&mut self, table: u32) -> SqlResult<()> {
+        let Some(txn) = self.kv_txn_if_published(table).await? else { return Ok(()) };
         let was_postponed = ChangeRecorder::of(&txn).is_some_and(|recorder| recorder.include(table));
         let Some(table) = self.snapshot().by_id(table).filter(|_| was_postponed).cloned() else { return Ok(()) };
         self.guard().run(record_rows_as_inserts(&txn, &table)).await
@@ -110,7 +110,7 @@ impl TransactionAccess<'_> {
 /// Implements `pg_logical_emit_message`. Returns a position of the change stream that lies just after a
 /// non-transactional message, or before the commit of a transactional one. Fails with 54000 for a message that is
 /// too large.
-pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+pub(crate) async fn emit_logical_message(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let (transactional, prefix, content) = match arguments {
         [Datum::Bool(transactional), Datum::Text(prefix), Datum::Bytea(content), ..] => {
             (*transactional, prefix, content.clone())
@@ -121,8 +121,8 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
         _ => return Err(SqlError::internal("pg_logical_emit_message has arguments of other types")),
     };
 
-    if prefix.as_str().len() + content.len() > MAX_MESSAGE_BYTES {
-        let message = format!("a logical message has at most {MAX_MESSAGE_BYTES} bytes");
+    if prefix.as_str().len() + content.len() > MAX_LOGICAL_MESSAGE_BYTES {
+        let message = format!("a logical message has at most {MAX_LOGICAL_MESSAGE_BYTES} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
 
@@ -130,7 +130,7 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
     let gateway = access.gateway;
     let database = access.backend.database.id;
     // A non-transactional message commits at once in a KV transaction of its own, so it survives a rollback.
-    let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
+    let txn = if transactional { access.kv_txn_for_locks().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);
     if let Some(recorder) = ChangeRecorder::of(&txn) {
         recorder.note(&txn, note)?;

@@ -2,7 +2,8 @@
 //!
 //! A rollback undoes what belongs to the transaction. Every other effect of a statement is handled in one of two ways:
 //!
-//! - [`Session::rewind`] restores it from a [`RetryCheckpoint`]: notices, `currval`, the names of custom settings.
+//! - [`Session::roll_back_for_retry`] restores it from a [`RetryCheckpoint`]: notices, `currval`, the names of custom
+//!   settings.
 //! - It is a *lasting effect*, such as a session's advisory lock or a FETCH from a held cursor. The statement is then
 //!   not retried, and the client gets the error.
 //!
@@ -21,13 +22,13 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
-        protocol::portal::{HoldState, Portal},
+        protocol::portal::{CursorHoldState, Portal},
         settings::Values,
     },
 };
 
 /// Returns whether a command that a function issues leaves nothing behind once its transaction is rolled back.
-pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
+pub(crate) fn is_retry_safe_command(kind: &PlanKind) -> bool {
     match kind {
         PlanKind::Empty | PlanKind::Utility | PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
         PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Declare(_) | PlanKind::Explain(_) => true,
@@ -47,10 +48,10 @@ pub(crate) struct RetryCheckpoint {
     /// The numbers of unsent notices, of commands and of functions.
     notice_counts: (usize, usize),
     /// The number of unsent ParameterStatus messages.
-    parameter_changes: usize,
+    parameter_status_count: usize,
     settings: Values,
-    sequences: CurrentValues,
-    unnamed_cursors: u64,
+    sequence_currvals: CurrentValues,
+    unnamed_cursor_count: u64,
 }
 
 impl Transaction {
@@ -59,20 +60,21 @@ impl Transaction {
         error.is_retryable() && !self.has_lasting_effect
     }
 
-    /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
+    /// Records that the client's message has had an effect that [`Session::roll_back_for_retry`] cannot undo.
     pub(crate) fn note_irreversible_effect(&mut self) {
         self.has_lasting_effect = true;
     }
 
     /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
-    pub(crate) fn is_repeatable(&self, portal: &Portal) -> bool {
+    pub(crate) fn is_portal_retry_safe(&self, portal: &Portal) -> bool {
         !self.routines.is_seeded && portal.plan.queries().iter().all(|query| query.is_repeatable())
     }
 }
 
 impl Session {
-    /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
-    pub(crate) fn checkpoint(&self) -> RetryCheckpoint {
+    /// Records the state to which [`Session::roll_back_for_retry`] returns. No response may be sent between the two
+    /// calls.
+    pub(crate) fn retry_checkpoint(&self) -> RetryCheckpoint {
         // The patterns name every field, so that a new one does not compile without a decision about retries.
         let Session {
             backend,
@@ -86,7 +88,7 @@ impl Session {
             node: _,
             gateway: _,
             catalog: _,
-            active: _,
+            active_work: _,
             copy_in: _,
             deadline: _,
             finished_statement: _,
@@ -106,20 +108,25 @@ impl Session {
 
         RetryCheckpoint {
             notice_counts: (outbox.notice_count(), backend.notice_count()),
-            parameter_changes: outbox.parameter_change_count(),
+            parameter_status_count: outbox.parameter_change_count(),
             settings: settings.values(),
-            sequences: backend.sequences.current_values(),
-            unnamed_cursors: *unnamed_cursors,
+            sequence_currvals: backend.sequences.current_values(),
+            unnamed_cursor_count: *unnamed_cursors,
         }
     }
 
     /// Rolls back a failed attempt, and removes its other traces from the session.
-    pub(crate) fn rewind(&mut self, checkpoint: &RetryCheckpoint) {
-        let RetryCheckpoint { notice_counts: _, parameter_changes: changes, settings, sequences, unnamed_cursors } =
-            checkpoint;
+    pub(crate) fn roll_back_for_retry(&mut self, checkpoint: &RetryCheckpoint) {
+        let RetryCheckpoint {
+            notice_counts: _,
+            parameter_status_count: changes,
+            settings,
+            sequence_currvals: sequences,
+            unnamed_cursor_count: unnamed_cursors,
+        } = checkpoint;
 
         self.rollback();
-        self.discard_notices(checkpoint);
+        self.discard_notices_since(checkpoint);
         self.outbox.truncate_parameter_changes(*changes);
         self.settings.remove_custom_not_in(settings);
         self.backend.sequences.restore(sequences);
@@ -127,7 +134,7 @@ impl Session {
     }
 
     /// Drops the notices that were raised since `checkpoint`.
-    pub(crate) fn discard_notices(&mut self, checkpoint: &RetryCheckpoint) {
+    pub(crate) fn discard_notices_since(&mut self, checkpoint: &RetryCheckpoint) {
         let (command_notices, function_notices) = checkpoint.notice_counts;
         self.outbox.truncate_notices(command_notices);
         self.backend.truncate_notices(function_notices);
@@ -135,7 +142,8 @@ impl Session {
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
     pub(crate) fn note_portal_use(&mut self, name: &str) {
-        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Held || portal.cursor.is_none()) {
+        if self.portals.get(name).is_some_and(|portal| portal.hold == CursorHoldState::Held || portal.cursor.is_none())
+        {
             self.transaction.note_irreversible_effect();
         }
     }

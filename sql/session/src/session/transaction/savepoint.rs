@@ -19,7 +19,7 @@ use crate::session::{Session, TransactionAccess, TransactionStatus, query::run::
 const MAX_SAVEPOINTS: usize = 100_000;
 
 /// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
-pub(crate) fn block_savepoint_name(position: usize) -> String {
+pub(crate) fn exception_block_savepoint_name(position: usize) -> String {
     format!("\0{position}")
 }
 
@@ -43,7 +43,7 @@ impl Transaction {
     }
 
     /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
-    fn update_writer_id(&self) {
+    fn update_xmin_for_writes(&self) {
         let TransactionState::Open(open) = &self.state else { return };
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
@@ -59,7 +59,7 @@ impl Session {
     pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
         // Cursors that a later ROLLBACK TO would break store their remaining rows now.
         self.materialize_cursors().await?;
-        let txn = self.transaction().locking_txn().await?;
+        let txn = self.transaction().kv_txn_for_locks().await?;
 
         // Each `place` is the current position in a list of locks or actions, to which ROLLBACK TO cuts the list back.
         let values = self.settings.values();
@@ -99,7 +99,7 @@ impl Session {
 
         // What follows is a new subtransaction, with its own row counts and its own `xmin` for written rows.
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
-        self.transaction.update_writer_id();
+        self.transaction.update_xmin_for_writes();
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl Session {
         let read_only = open.savepoints[position].read_only;
 
         open.savepoints.truncate(position);
-        open.large_objects.release(position);
+        open.large_objects.release_savepoint(position);
         open.read_only = read_only;
 
         // The cursors and row counts of the released subtransactions pass to the enclosing one.
@@ -118,7 +118,7 @@ impl Session {
         self.backend.sequences.set_read_only(read_only);
         let is_committed = true;
         self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
-        self.transaction.update_writer_id();
+        self.transaction.update_xmin_for_writes();
         Ok(())
     }
 
@@ -197,12 +197,12 @@ impl Session {
             self.transaction.state = TransactionState::Open(open);
         }
 
-        self.transaction.update_timer(&self.settings, &self.gateway, &self.backend);
+        self.transaction.update_timeout_timer(&self.settings, &self.gateway, &self.backend);
         let is_committed = false;
         self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
         self.transaction.cumulative.counters.begin_subtransaction(position + 1);
 
-        self.transaction().restore_schema(position, restored, moves).await?;
+        self.transaction().roll_back_schema_changes(position, restored, moves).await?;
         // Another session that hears of the rollback from the client must find the locks free.
         self.transaction.wait_for_lock_release(&self.backend).await;
         Ok(())
@@ -214,7 +214,7 @@ impl Session {
     /// of those transactions gets a savepoint too.
     pub(crate) async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.ensure_open_transaction()?.savepoints.len();
-        self.define_savepoint(block_savepoint_name(position)).await?;
+        self.define_savepoint(exception_block_savepoint_name(position)).await?;
         let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
         if let Some(savepoint) = self.ensure_open_transaction()?.savepoints.last_mut() {
             savepoint.fills = fills;
@@ -223,18 +223,18 @@ impl Session {
     }
 
     /// Rolls back to the savepoint that [`Self::begin_subtransaction`] has set at `position`.
-    pub(crate) async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
+    pub(crate) async fn roll_back_subtransaction(&mut self, position: usize) -> SqlResult<()> {
         let fills = self.ensure_open_transaction()?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
         for (txn, place) in fills.unwrap_or_default() {
             txn.roll_back_to(&place).await?;
         }
-        self.rollback_to_savepoint(&block_savepoint_name(position)).await
+        self.rollback_to_savepoint(&exception_block_savepoint_name(position)).await
     }
 }
 
 impl TransactionAccess<'_> {
     /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the newer storage.
-    async fn restore_schema(
+    async fn roll_back_schema_changes(
         &mut self,
         position: usize,
         restored: Option<PendingDdl>,
@@ -266,10 +266,10 @@ impl TransactionAccess<'_> {
         }
 
         // Bring all that depends on the catalog in line with the restored schema.
-        self.transaction.update_writer_id();
-        self.rebase();
+        self.transaction.update_xmin_for_writes();
+        self.rebase_schema_changes();
         if let Some(txn) = &txn {
-            self.transaction.update_recorder(txn, self.catalog, self.backend);
+            self.transaction.update_change_recorder(txn, self.catalog, self.backend);
         }
         catalog::user_types::learn(&self.snapshot());
         Ok(())

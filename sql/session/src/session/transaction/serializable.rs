@@ -49,7 +49,7 @@ impl OpenTransaction {
 
 /// Adds the definitions of these enum types to a serializable transaction's read set. A concurrent ALTER TYPE … ADD
 /// VALUE then counts as a read-write conflict with this transaction.
-pub(crate) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
+pub(crate) async fn add_enums_to_read_set(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
         let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
         for key in Vec::from_iter(keys) {
@@ -67,10 +67,11 @@ impl TransactionAccess<'_> {
             loop {
                 // Take a candidate snapshot. Show the session as read-only, so that other DEFERRABLE transactions do
                 // not wait for it.
-                let txn = self.locking_txn().await?.with_late_snapshot().await?;
+                let txn = self.kv_txn_for_locks().await?.with_late_snapshot().await?;
                 self.backend.set_read_only();
 
-                let wait_outcome = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
+                let wait_outcome =
+                    self.guard().run(wait_for_serializable_writers(self.gateway, self.backend, &txn)).await;
                 self.backend.set_safe_snapshot_blockers(Vec::new());
                 wait_outcome?;
 
@@ -86,7 +87,7 @@ impl TransactionAccess<'_> {
 
     /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the
     /// snapshot. Serialization conflicts are detected by key, so one on such a table's new keys could go unnoticed.
-    pub(crate) fn has_newer_table(&self, txn: &Txn) -> bool {
+    pub(crate) fn has_table_newer_than_snapshot(&self, txn: &Txn) -> bool {
         let catalog = self.snapshot();
         let snapshot = txn.first_snapshot();
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
@@ -95,7 +96,7 @@ impl TransactionAccess<'_> {
 }
 
 /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
-async fn wait_for_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
+async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
     let mut pause = INITIAL_POLL_INTERVAL;
     // `transaction` is the start timestamp of a session's open transaction, or 0 if it has none.
     let is_blocker = |session: &SessionStatus| {

@@ -85,7 +85,7 @@ impl TransactionAccess<'_> {
         }
 
         // The snapshot is fixed now, so the first read must not take another one.
-        self.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
+        self.attach_kv_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();
         }

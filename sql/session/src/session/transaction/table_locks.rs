@@ -43,7 +43,7 @@ fn relations_of_view(view: &catalog::Object, catalog: &CatalogSnapshot) -> SqlRe
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
 /// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.
-fn lock_targets(
+fn relations_to_lock(
     catalog: &CatalogSnapshot,
     name: &RelationName,
     only: bool,
@@ -95,7 +95,7 @@ fn lock_targets(
 
 /// Fails with 42501 if a user other than a superuser would lock a table of `pg_cron` against its scheduler. Everybody
 /// may delete from the table of runs, which would otherwise allow any mode.
-fn check_cron_lock(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: Mode) -> SqlResult<()> {
+fn check_cron_lock_privilege(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: Mode) -> SqlResult<()> {
     if mode < Mode::Share || catalog.is_superuser() {
         return Ok(());
     }
@@ -140,7 +140,7 @@ impl Transaction {
 
 impl TransactionAccess<'_> {
     /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
-    pub(crate) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+    pub(crate) async fn run_lock_table(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.transaction.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -150,7 +150,7 @@ impl TransactionAccess<'_> {
         }
 
         let mode = Mode::ALL[lock.mode];
-        let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
+        let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.table_lock_request(sql) };
         for target in &lock.tables {
             // Wait for a valid lease on the catalog, without which names could resolve against an outdated schema.
             let lease = self.catalog.held();
@@ -160,14 +160,14 @@ impl TransactionAccess<'_> {
             // Resolve the name again after locking, until the result is stable. Another session may have dropped or
             // replaced a relation during the lock wait.
             loop {
-                let targets = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
-                check_cron_lock(&self.snapshot(), &targets, mode)?;
+                let targets = relations_to_lock(&self.snapshot(), &target.name, target.only, mode)?;
+                check_cron_lock_privilege(&self.snapshot(), &targets, mode)?;
                 if targets == locked_targets {
                     break;
                 }
 
                 for (id, name) in &targets {
-                    if !is_uncommitted(self.catalog, *id) {
+                    if !is_created_by_transaction(self.catalog, *id) {
                         self.lock_table_by_id(*id, name, mode, &lock_request).await?;
                     }
                 }
@@ -179,20 +179,21 @@ impl TransactionAccess<'_> {
 
     /// Locks the tables that `needed_locks` returns. It is called again after each round of locking, because names may
     /// resolve differently by then.
-    pub(crate) async fn lock_tables_for(
+    pub(crate) async fn lock_tables_until_stable(
         &mut self,
         sql: &str,
         needed_locks: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
     ) -> SqlResult<()> {
-        let lock_request = self.settings.lock_request(sql);
+        let lock_request = self.settings.table_lock_request(sql);
         loop {
             // Take in the DDL that others have committed meanwhile. Tables that this transaction has created need no
             // lock.
-            self.rebase();
+            self.rebase_schema_changes();
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
-            let is_missing =
-                |(id, mode): &(u32, Mode)| !is_uncommitted(self.catalog, *id) && !fence.held(*id).cover(*mode);
+            let is_missing = |(id, mode): &(u32, Mode)| {
+                !is_created_by_transaction(self.catalog, *id) && !fence.held(*id).cover(*mode)
+            };
             let missing: Vec<(u32, Mode)> = needed_locks(&snapshot).into_iter().filter(is_missing).collect();
             if missing.is_empty() {
                 return Ok(());
@@ -216,7 +217,7 @@ impl TransactionAccess<'_> {
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
             let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
-            id.is_none_or(|id| !is_uncommitted(self.catalog, id))
+            id.is_none_or(|id| !is_created_by_transaction(self.catalog, id))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
 
@@ -247,8 +248,8 @@ impl TransactionAccess<'_> {
         let keys = Vec::from_iter(keys);
         let client = self.gateway.client().clone();
         let tables = Arc::clone(&self.transaction.tables);
-        let txn = self.locking_txn().await?;
-        let lock = self.settings.lock_request(tag).row_lock(kv::RowLockMode::Update);
+        let txn = self.kv_txn_for_locks().await?;
+        let lock = self.settings.table_lock_request(tag).row_lock(kv::RowLockMode::Update);
         let locking = async {
             txn.lock_rows(&keys, &lock).await?;
             tables.reach_version(store::version(&client.begin().await?).await?).await
@@ -289,7 +290,7 @@ impl TransactionAccess<'_> {
         // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
         // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
-        let (txn, holder_txn) = futures::future::join(self.locking_txn(), client.begin()).await;
+        let (txn, holder_txn) = futures::future::join(self.kv_txn_for_locks(), client.begin()).await;
         let txn = txn?;
         let holder_txn = holder_txn?;
 
@@ -315,16 +316,16 @@ impl TransactionAccess<'_> {
     ) -> SqlResult<()> {
         // The last two arguments are catalog versions for detecting a stale plan. There is no plan here, so pass 0.
         while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
-            if !self.wait_for_table(table, mode, lock_request).await? {
+            if !self.wait_for_table_lock(table, mode, lock_request).await? {
                 return Err(not_available(name));
             }
         }
-        self.locking_txn().await.map(drop)
+        self.kv_txn_for_locks().await.map(drop)
     }
 
     /// Waits until no other session's lock on the table conflicts with `mode`, which is a mode of queries or DML. With
     /// NOWAIT, returns `false` on a conflict instead.
-    pub(crate) fn wait_for_table<'a>(
+    pub(crate) fn wait_for_table_lock<'a>(
         &'a mut self,
         table: u32,
         mode: Mode,
@@ -333,7 +334,7 @@ impl TransactionAccess<'_> {
         Box::pin(async move {
             let fence = Arc::clone(&self.transaction.fence);
             let tables = Arc::clone(&self.transaction.tables);
-            let txn = self.locking_txn().await?;
+            let txn = self.kv_txn_for_locks().await?;
             let request = WeakLockRequest { table, mode, held: fence.held(table) };
 
             // Record the wait in the fence for its duration, so that others can see what this session waits for.
@@ -355,13 +356,13 @@ impl TransactionAccess<'_> {
         match self.transaction.try_fast_path_lock(tables, catalog, self.transaction.is_as_of(), self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
-                let lock_request = self.settings.lock_request(sql);
-                self.wait_for_table(table, mode, &lock_request).await?;
+                let lock_request = self.settings.table_lock_request(sql);
+                self.wait_for_table_lock(table, mode, &lock_request).await?;
             }
             FenceOutcome::Stale => {}
         }
         // Reapply the transaction's own DDL to the newest catalog, for the caller's next attempt.
-        self.rebase();
+        self.rebase_schema_changes();
         Ok(false)
     }
 
@@ -374,7 +375,7 @@ impl TransactionAccess<'_> {
 
     /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
     /// changed so that the query must be analysed again.
-    pub(crate) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
+    pub(crate) fn lock_query_tables(&mut self, query: &CachedQuery) -> SqlResult<bool> {
         self.ensure_open()?;
         if !self.lock_unless_invalidated(query, &query.locks)? {
             return Ok(false);
@@ -412,7 +413,7 @@ impl TransactionAccess<'_> {
         tables.retain(|(id, _)| named_oids.contains(&pg::oids::oid_of(*id)));
 
         let mut catalog = self.snapshot();
-        if self.snapshot_before_wait().await?.is_some() {
+        if self.take_snapshot_before_lock_wait().await?.is_some() {
             self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
         }
         while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
@@ -423,6 +424,6 @@ impl TransactionAccess<'_> {
 }
 
 /// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
-pub(crate) fn is_uncommitted(catalog: &LeasedCatalog, id: u32) -> bool {
+pub(crate) fn is_created_by_transaction(catalog: &LeasedCatalog, id: u32) -> bool {
     !catalog.current().has(id)
 }

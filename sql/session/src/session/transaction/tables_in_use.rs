@@ -14,7 +14,7 @@ use table::{
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    protocol::portal::{HoldState, Portal, PortalState},
+    protocol::portal::{CursorHoldState, Portal, PortalState},
 };
 
 impl Session {
@@ -60,7 +60,7 @@ impl Session {
         }
 
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
-            Some(_) => portal.hold != HoldState::Held,
+            Some(_) => portal.hold != CursorHoldState::Held,
             // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
             // now have closed the unnamed portal, and run a writing portal to completion.
             None => {

@@ -22,7 +22,7 @@ pub(crate) struct DeferredTriggers {
 
 impl Session {
     /// Runs TRUNCATE, and fires the tables' BEFORE and AFTER TRUNCATE triggers.
-    pub(crate) async fn truncate(
+    pub(crate) async fn run_truncate(
         &mut self,
         change: SchemaStatement<'_>,
         statement: &Truncate,
@@ -75,7 +75,7 @@ impl Session {
     }
 
     /// Calls a deferred trigger as the role that caused its event, unless it has been dropped.
-    pub(crate) async fn fire_deferred(
+    pub(crate) async fn fire_deferred_trigger(
         &mut self,
         event: constraint::Event,
         cache: &mut Vec<DeferredTriggers>,
@@ -106,12 +106,12 @@ impl Session {
         // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
         let depth = self.settings.frame_depth();
         if self.settings.switches_role_for_trigger(role) {
-            self.settings_editor().enter_frame(&[], Some(role))?;
+            self.settings_editor().enter_function_frame(&[], Some(role))?;
         }
         let result = self.with_runtime(&cache[position].catalog, HostScope::default(), |_, runtime| {
             Ok(executor::call_trigger(trigger, old, new, &[None, None], runtime).map(drop)?)
         });
-        self.settings.leave_frames(depth);
+        self.settings.leave_function_frames(depth);
         result
     }
 }

@@ -23,9 +23,9 @@ use futures::future::BoxFuture;
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
     Session, TransactionAccess,
-    functions::large_objects::{change_large_object_access, disown_large_objects},
+    functions::large_objects::{change_large_object_access, reassign_or_drop_large_objects},
     protocol::portal::RunningStatement,
-    settings::SEARCH_PATH,
+    settings::SEARCH_PATH_SETTING,
 };
 
 impl UtilityStatement for AccessStatement {
@@ -95,12 +95,12 @@ impl Session {
         };
         self.run_schema_change(SchemaStatement::Access(&change), false).await?;
 
-        self.run_as(role, &[format!("{SEARCH_PATH}={}", path.join(", "))], elements).await
+        self.run_as_role(role, &[format!("{SEARCH_PATH_SETTING}={}", path.join(", "))], elements).await
     }
 
     /// Runs statements as another role, with these settings.
-    async fn run_as(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
-        let depth = self.settings_editor().enter_frame(settings, Some(role))?;
+    async fn run_as_role(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
+        let depth = self.settings_editor().enter_function_frame(settings, Some(role))?;
 
         let mut result = Ok(0);
         for text in statements {
@@ -110,13 +110,13 @@ impl Session {
             }
         }
 
-        self.settings.leave_frames(depth);
+        self.settings.leave_function_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
 }
 
 /// Applies one change of privileges, owners or policies to `pending`. Returns the command tag.
-pub(crate) async fn change_access(
+pub(crate) async fn apply_access_control_change(
     access: &mut TransactionAccess<'_>,
     pending: &mut PendingDdl,
     change: &AccessChange,
@@ -159,7 +159,7 @@ pub(crate) async fn change_access(
                 owner::reassign(pending, oid(role)?, oid(to)?)?;
             }
             for role in roles {
-                disown_large_objects(access, oid(role)?, Some(oid(to)?)).await?;
+                reassign_or_drop_large_objects(access, oid(role)?, Some(oid(to)?)).await?;
             }
             "REASSIGN OWNED"
         }
@@ -168,7 +168,7 @@ pub(crate) async fn change_access(
                 grant::revoke_all(pending, oid(role)?)?;
             }
             for role in roles {
-                disown_large_objects(access, oid(role)?, None).await?;
+                reassign_or_drop_large_objects(access, oid(role)?, None).await?;
             }
             "DROP OWNED"
         }

@@ -27,12 +27,12 @@ use ddl::{
 use futures::{FutureExt, future::BoxFuture};
 use table::write::Isolation;
 
-use super::{access::change_access, subscription::change_subscription};
+use super::{access::apply_access_control_change, subscription::apply_subscription_change};
 use crate::session::transaction::FirstSnapshot;
 use crate::session::{
     Session, TransactionAccess,
     functions::{
-        large_objects::{check_roles_without_large_objects, comment_on_large_object},
+        large_objects::{check_no_large_object_dependencies, comment_on_large_object},
         xid,
     },
     host::evaluator::SessionEvaluator,
@@ -119,7 +119,7 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let checkpoint = self.checkpoint();
+        let checkpoint = self.retry_checkpoint();
         let mut retries = 0;
         loop {
             let result = match self.run_ddl_uncommitted(statement, single).await {
@@ -131,7 +131,7 @@ impl Session {
                 Ok(tag) => return Ok(RunningStatement::completed(tag)),
                 Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
-                    self.prepare_retry(&checkpoint).await?;
+                    self.roll_back_and_back_off(&checkpoint).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -140,9 +140,9 @@ impl Session {
 
     /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
     /// An immediate retry would conflict again.
-    pub(crate) async fn prepare_retry(&mut self, checkpoint: &RetryCheckpoint) -> SqlResult<()> {
+    pub(crate) async fn roll_back_and_back_off(&mut self, checkpoint: &RetryCheckpoint) -> SqlResult<()> {
         self.gateway.count_retry();
-        self.rewind(checkpoint);
+        self.roll_back_for_retry(checkpoint);
 
         let clock = Arc::clone(&self.gateway.config().clock);
         let pause = async {
@@ -161,7 +161,7 @@ impl Session {
     ) -> SqlResult<&'static str> {
         // An attempt with an effect that no rollback undoes must not be repeated. Earlier statements' effects do not
         // count, so the flag is set aside meanwhile.
-        let checkpoint = self.checkpoint();
+        let checkpoint = self.retry_checkpoint();
         let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
 
         let mut attempts = 1;
@@ -171,7 +171,7 @@ impl Session {
                 None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
                 None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
             }
-            self.discard_notices(&checkpoint);
+            self.discard_notices_since(&checkpoint);
         };
 
         self.transaction.has_lasting_effect |= had_effect;
@@ -193,7 +193,7 @@ impl Session {
         // Others may have committed DDL during the lock wait, so move this transaction's changes onto the newest
         // catalog.
         let txn = self.ensure_open_transaction()?.txn.clone();
-        self.transaction().rebase();
+        self.transaction().rebase_schema_changes();
         let base = self.catalog.of(self.backend.database.id);
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
@@ -245,7 +245,7 @@ impl Session {
             return Ok(None);
         }
 
-        self.transaction().keep_schema_changes(pending)?;
+        self.transaction().set_pending_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.transaction().record_truncate(&before, truncate).boxed().await?;
         }
@@ -275,7 +275,7 @@ impl Session {
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
                 let mut early_notices = Vec::new();
-                let applied = self.apply_ddl(transaction, pending, statement, &mut early_notices).await;
+                let applied = self.apply_relation_ddl(transaction, pending, statement, &mut early_notices).await;
                 self.outbox.add_notices(early_notices);
                 (statement.tag(), applied?)
             }
@@ -289,9 +289,9 @@ impl Session {
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
                 // Change the type's definition first, and then (`follow`) the tables that store values of it.
                 let before = Arc::clone(&pending.catalog);
-                self.define_object(pending, sql, tag).await?;
+                self.apply_object_ddl(pending, sql, tag).await?;
                 let evaluator = SessionEvaluator::new(self);
-                let before_scan = |table: u32| evaluator.before_scan(table);
+                let before_scan = |table: u32| evaluator.fire_events_before_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
                 let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
                 return alter.follow(scope, pending, &before).await.map(|()| tag);
@@ -301,8 +301,10 @@ impl Session {
             {
                 return comment_on_large_object(&mut self.transaction(), &name, &text).await.map(|()| tag);
             }
-            SchemaStatement::Define(sql, tag) => return self.define_object(pending, sql, tag).await.map(|()| tag),
-            SchemaStatement::Access(change) => return change_access(&mut self.transaction(), pending, change).await,
+            SchemaStatement::Define(sql, tag) => return self.apply_object_ddl(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Access(change) => {
+                return apply_access_control_change(&mut self.transaction(), pending, change).await;
+            }
             SchemaStatement::Publication(statement) => {
                 (statement.tag(), publication::run(&gateway, pending, statement).await?)
             }
@@ -310,9 +312,11 @@ impl Session {
                 return ddl::object::event_trigger::run(&gateway, pending, statement).await;
             }
             SchemaStatement::Subscription(statement, tables) => {
-                return change_subscription(&mut self.transaction(), pending, statement, tables).await;
+                return apply_subscription_change(&mut self.transaction(), pending, statement, tables).await;
             }
-            SchemaStatement::Role(statement) => change_roles(&mut self.transaction(), pending, statement).await?,
+            SchemaStatement::Role(statement) => {
+                apply_role_statement(&mut self.transaction(), pending, statement).await?
+            }
             SchemaStatement::Database(statement) => {
                 let all_databases = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all_databases).await?)
@@ -331,8 +335,8 @@ impl Session {
     }
 
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
-    async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
-        let parsed = self.with_current_settings(object::parse_statement(sql)?)?;
+    async fn apply_object_ddl(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
+        let parsed = self.resolve_set_from_current(object::parse_statement(sql)?)?;
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
         if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
             self.settings_editor().check_routine_settings(&parsed, check_bodies && tag.starts_with("CREATE"))?;
@@ -351,7 +355,7 @@ impl Session {
 
     /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to
     /// `early_notices`, which the client gets even if the statement fails.
-    async fn apply_ddl(
+    async fn apply_relation_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
         pending: &mut PendingDdl,
@@ -364,7 +368,7 @@ impl Session {
             _ => None,
         };
         if schema.is_some_and(|schema| schema == self.view().temporary_schema()) {
-            self.settings.check_unrestricted("create temporary table")?;
+            self.settings.check_not_security_restricted("create temporary table")?;
             self.name_resolution.has_temporary = true;
         }
 
@@ -378,7 +382,7 @@ impl Session {
             }
             _ => SessionEvaluator::new(self),
         };
-        let before_scan = |table: u32| evaluator.before_scan(table);
+        let before_scan = |table: u32| evaluator.fire_events_before_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
         let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
 
@@ -426,34 +430,36 @@ impl TransactionAccess<'_> {
     async fn lock_changed_tables(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
             SchemaStatement::Ddl(statement, sql) => {
-                self.lock_tables_for(sql, |catalog| locks::of(statement, catalog)).await?
+                self.lock_tables_until_stable(sql, |catalog| locks::of(statement, catalog)).await?
             }
             SchemaStatement::Domain(alter) => {
-                self.lock_tables_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
+                self.lock_tables_until_stable("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
             }
             SchemaStatement::Materialized(change) => {
-                self.lock_tables_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
+                self.lock_tables_until_stable("a materialized view", |catalog| materialized::locks(change, catalog))
+                    .await?;
             }
             SchemaStatement::Access(AccessChange::Policy(statement)) => {
                 let table = |catalog: &CatalogSnapshot| {
                     Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
                 };
-                self.lock_tables_for("a policy", table).await?;
+                self.lock_tables_until_stable("a policy", table).await?;
             }
             SchemaStatement::Publication(statement) => {
-                self.lock_tables_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+                self.lock_tables_until_stable(statement.tag(), |catalog| publication::locks(statement, catalog))
+                    .await?;
             }
             SchemaStatement::Drop(request) => {
-                self.lock_tables_for("DROP", |catalog| locks::of_drop(request, catalog)).await?
+                self.lock_tables_until_stable("DROP", |catalog| locks::of_drop(request, catalog)).await?
             }
             SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
                 let tables = |catalog: &CatalogSnapshot| {
                     Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
                 };
-                self.lock_tables_for(sql, tables).await?;
+                self.lock_tables_until_stable(sql, tables).await?;
             }
             SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
-                self.lock_tables_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+                self.lock_tables_until_stable(tag, |catalog| locks::of_definition(sql, catalog)).await?;
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
@@ -480,12 +486,12 @@ impl TransactionAccess<'_> {
             // first. Ask again once it is held, because the table may have changed during the wait.
             let table =
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
-            self.lock_tables_for("ALTER TABLE", table).await?;
+            self.lock_tables_until_stable("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let tables = Arc::clone(&self.transaction.tables);
                 let fence = Arc::clone(&self.transaction.fence);
-                let txn = self.locking_txn().await?;
-                return Ok(Some(LateLock { tables, fence, txn, ask: self.settings.lock_request(sql) }));
+                let txn = self.kv_txn_for_locks().await?;
+                return Ok(Some(LateLock { tables, fence, txn, ask: self.settings.table_lock_request(sql) }));
             }
         }
 
@@ -563,7 +569,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Makes a statement's schema changes the transaction's pending changes.
-    pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+    pub(crate) fn set_pending_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         // Invalidate the session's resolved names, and let it see the types that the statement has defined.
         self.name_resolution.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
@@ -582,7 +588,7 @@ impl TransactionAccess<'_> {
 }
 
 /// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
-async fn change_roles(
+async fn apply_role_statement(
     access: &mut TransactionAccess<'_>,
     pending: &mut PendingDdl,
     statement: &analyzer::ddl::RoleStatement,
@@ -596,7 +602,7 @@ async fn change_roles(
     let tag_and_notices =
         role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
-        check_roles_without_large_objects(access, roles).await?;
+        check_no_large_object_dependencies(access, roles).await?;
     }
     Ok(tag_and_notices)
 }

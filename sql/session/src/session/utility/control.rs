@@ -17,22 +17,22 @@ use crate::{
             portal::{CommandTag, RunningStatement, no_statement_error},
             step::{RowBatch, RowShape},
         },
-        settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
+        settings::{ROLE_SETTING, SESSION_AUTHORIZATION_SETTING, Settings, descriptions::short_description},
     },
 };
 
 impl Session {
     /// Runs a control statement. `single` means that it is alone in its message and outside of a transaction. The
     /// futures of rare statements are boxed, to keep this future small for BEGIN and COMMIT.
-    pub(crate) async fn run_control(
+    pub(crate) async fn run_control_statement(
         &mut self,
         statement: &ControlStatement,
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let tag = match statement {
-            ControlStatement::Transaction(control) => self.control_transaction(control, single).await?,
-            ControlStatement::Show(name) => return self.show(name),
-            ControlStatement::Discard(target) => Box::pin(self.discard(*target)).await?,
+            ControlStatement::Transaction(control) => self.run_transaction_statement(control, single).await?,
+            ControlStatement::Show(name) => return self.run_show(name),
+            ControlStatement::Discard(target) => Box::pin(self.run_discard(*target)).await?,
             ControlStatement::Deallocate(None) => {
                 self.statements.clear();
                 "DEALLOCATE ALL"
@@ -68,29 +68,29 @@ impl Session {
     }
 
     /// Runs SHOW for the setting `name`, for `all`, or for the node's counter `flaredb.planner_runs`.
-    fn show(&mut self, name: &str) -> SqlResult<RunningStatement> {
+    fn run_show(&mut self, name: &str) -> SqlResult<RunningStatement> {
         let runs = self.node.planner_runs().to_string();
         let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
             "all" => {
                 let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
                 let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
-                self.view().settings_with_modes()?.all().map(row).collect()
+                self.view().settings_with_transaction_modes()?.all().map(row).collect()
             }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            _ => vec![vec![Datum::text(self.view().settings_with_modes()?.show(name)?)]],
+            _ => vec![vec![Datum::text(self.view().settings_with_transaction_modes()?.show(name)?)]],
         };
-        Ok(text_rows(&self.settings.format, "SHOW", rows))
+        Ok(completed_with_text_rows(&self.settings.format, "SHOW", rows))
     }
 
     /// Runs DISCARD, and returns its command tag.
-    async fn discard(&mut self, target: DiscardTarget) -> SqlResult<&'static str> {
+    async fn run_discard(&mut self, target: DiscardTarget) -> SqlResult<&'static str> {
         Ok(match target {
             DiscardTarget::All => {
                 self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
 
                 // A value of `None` resets the setting.
                 let is_local = false;
-                for name in [SESSION_AUTHORIZATION, ROLE] {
+                for name in [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING] {
                     self.settings_editor().assign_setting(name, None, is_local)?;
                 }
                 self.statements.clear();
@@ -132,11 +132,11 @@ pub(crate) fn show_fields(name: &str, settings: &Settings) -> Arc<[Field]> {
     if name.eq_ignore_ascii_case("all") {
         return Arc::new(["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)));
     }
-    Arc::new([Field::computed(settings.spelling(name), PgType::Text)])
+    Arc::new([Field::computed(settings.display_name(name), PgType::Text)])
 }
 
 /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
-fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
+fn completed_with_text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
     let width = rows.first().map_or(1, Vec::len);
     let types = vec![PgType::Text.plain(); width];
     let shape = Arc::new(RowShape { types, settings: format.clone() });
@@ -145,6 +145,6 @@ fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> Runni
     let datums = rows.into_iter().flatten().collect();
     let mut running = RunningStatement::with_tag(CommandTag::Fixed(tag.to_owned()));
     running.ready_batches = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
-    running.shape = shape;
+    running.row_shape = shape;
     running
 }

@@ -24,7 +24,7 @@ use crate::session::{Session, SessionView, protocol::portal::RunningStatement, s
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl UtilityStatement for DatabaseStatement {
     fn has_steps(&self) -> bool {
@@ -58,9 +58,11 @@ impl UtilityStatement for DatabaseStatement {
                     if let Ok(database) = session.snapshot().database(name) {
                         subscription::check_none(&session.catalog.of(database.id), name)?;
                     }
-                    wait_until_unused(&session.view(), name, *force).await?;
+                    wait_until_database_unused(&session.view(), name, *force).await?;
                 }
-                DatabaseStatement::Rename { name, .. } => wait_until_unused(&session.view(), name, false).await?,
+                DatabaseStatement::Rename { name, .. } => {
+                    wait_until_database_unused(&session.view(), name, false).await?
+                }
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }
                 | DatabaseStatement::Comment { .. } => {}
@@ -96,7 +98,7 @@ impl Session {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
                 _ => error,
             };
-            wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
+            wait_until_database_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
             // Write out the values that nodes cache for sequences, so that the copy starts from the current ones.
             catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
@@ -109,7 +111,7 @@ impl Session {
 }
 
 /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `DISCONNECT_TIMEOUT`.
-async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
+async fn wait_until_database_unused(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
     let Ok(database) = view.snapshot().database(name) else { return Ok(()) };
     let client = view.gateway.client().clone();
     let clock = view.gateway.config().clock.clone();
@@ -154,6 +156,6 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
                 .with_detail(format!("There {verb} {count} other {noun} using the database.")));
         }
-        clock.sleep(POLL_INTERVAL).await;
+        clock.sleep(DISCONNECT_POLL_INTERVAL).await;
     }
 }

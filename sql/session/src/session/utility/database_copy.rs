@@ -1,5 +1,5 @@
-//! Runs the copy of a database ([`ddl::database::database_copy`]) in a session's transaction, for CREATE DATABASE and for
-//! the restore of one database.
+//! Runs the copy of a database ([`ddl::database::database_copy`]) in a session's transaction, for CREATE DATABASE and
+//! for the restore of one database.
 
 use std::sync::Arc;
 
@@ -102,7 +102,9 @@ impl SqlNode {
     ) -> BoxFuture<'_, SqlResult<Vec<String>>> {
         Box::pin(async move {
             let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
-            let outcome = session.call(move |session| session.restore_database(backup, database, name).boxed()).await;
+            let outcome = session
+                .call_session_method(move |session| session.restore_database(backup, database, name).boxed())
+                .await;
             session.close().await;
             outcome
         })

@@ -50,7 +50,7 @@ impl UtilityStatement for StatementWithSql<Lock> {
     }
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move { session.transaction().lock_tables(&self.statement, &self.sql, single).await })
+        Box::pin(async move { session.transaction().run_lock_table(&self.statement, &self.sql, single).await })
     }
 }
 
@@ -67,15 +67,15 @@ impl UtilityStatement for StatementWithSql<Ddl> {
         let change = SchemaStatement::Ddl(&self.statement, &self.sql);
         let sql = &self.sql;
         match &self.statement {
-            Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_like(create, sql, single)),
-            Ddl::Truncate(truncate) => Box::pin(session.truncate(change, truncate, single)),
+            Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_table_like(create, sql, single)),
+            Ddl::Truncate(truncate) => Box::pin(session.run_truncate(change, truncate, single)),
             Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
                 Box::pin(session.run_schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
             }
             Ddl::AlterTable(alter)
                 if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
             {
-                Box::pin(session.detach_concurrently(change, alter, sql, single))
+                Box::pin(session.detach_partition_concurrently(change, alter, sql, single))
             }
             _ => Box::pin(session.run_schema_change(change, single)),
         }
@@ -85,7 +85,7 @@ impl UtilityStatement for StatementWithSql<Ddl> {
 impl Session {
     /// Runs DETACH PARTITION CONCURRENTLY in two transactions. In between, waits for the transactions that use the
     /// parent table. Fails with 25001 in a transaction block.
-    async fn detach_concurrently(
+    async fn detach_partition_concurrently(
         &mut self,
         change: SchemaStatement<'_>,
         alter: &AlterTable,
@@ -106,9 +106,9 @@ impl Session {
             _ => return Ok(statement),
         };
 
-        let waiter = self.transaction().locking_txn().await?;
+        let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
-        let lock_request = self.settings.lock_request(sql);
+        let lock_request = self.settings.table_lock_request(sql);
         self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
         // That transaction served only to wait. Names may have changed meanwhile, so the tables are found by id.
         self.rollback();
@@ -131,12 +131,17 @@ impl Session {
 
     /// Runs CREATE TABLE … LIKE: creates the table with the copied columns and constraints, then its indexes and
     /// comments.
-    async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+    async fn create_table_like(
+        &mut self,
+        create: &CreateTable,
+        sql: &str,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         self.ensure_open_transaction()?;
 
         // Replace each LIKE clause by the columns and constraints that it copies, and collect what must follow the
         // table.
-        let (name, exists) = self.view().resolve_new_name(create)?;
+        let (name, exists) = self.view().resolve_new_relation_name(create)?;
         let mut expanded = CreateTable { likes: Vec::new(), ..create.clone() };
         let mut indexes = Vec::new();
         let mut comments = Vec::new();

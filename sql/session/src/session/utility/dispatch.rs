@@ -14,8 +14,8 @@ use pg::{
 use syntax::{Command, namespace_grant, parse_one, split_points};
 
 use super::{
-    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::StatementWithSql, into_arc, load::LoadStatement,
-    materialized::CreateMaterializedView,
+    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::StatementWithSql, into_utility_statement,
+    load::LoadStatement, materialized::CreateMaterializedView,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -40,7 +40,7 @@ impl UtilityStatement for SetFromCurrentStatement {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let parsed = session.with_current_settings(self.0.clone())?;
+            let parsed = session.resolve_set_from_current(self.0.clone())?;
             match classify_utility(&parsed, parsed.source().0, &session.view().session_snapshot().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
@@ -50,17 +50,18 @@ impl UtilityStatement for SetFromCurrentStatement {
 }
 
 impl Session {
-    /// Gives the statement's clauses `SET name FROM CURRENT` the session's values. Fails with 42704 for an unknown name.
-    pub(super) fn with_current_settings(&self, mut parsed: ParsedStatement) -> SqlResult<ParsedStatement> {
+    /// Gives the statement's clauses `SET name FROM CURRENT` the session's values. Fails with 42704 for an unknown
+    /// name.
+    pub(super) fn resolve_set_from_current(&self, mut parsed: ParsedStatement) -> SqlResult<ParsedStatement> {
         pg::settings::resolve_current(&mut parsed, |name| {
-            self.view().settings_with_modes()?.show(name).map(str::to_owned)
+            self.view().settings_with_transaction_modes()?.show(name).map(str::to_owned)
         })?;
         Ok(parsed)
     }
 }
 
 /// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
-pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+pub(crate) fn parse_and_classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     match parse_one(sql) {
         Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
         Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => {
@@ -73,53 +74,66 @@ pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStateme
 /// Parses the statements that PostgreSQL's grammar lacks: SPLIT, and grants on namespaces. `None` for any other text.
 fn classify_flaredb_statement(sql: &str, database: &str) -> SqlResult<Option<ClassifiedStatement>> {
     if let Some(split) = split_points::parse(sql, database)? {
-        return Ok(Some(ClassifiedStatement::Utility(into_arc(split))));
+        return Ok(Some(ClassifiedStatement::Utility(into_utility_statement(split))));
     }
-    Ok(namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(into_arc(grant))))
+    Ok(namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(into_utility_statement(grant))))
 }
 
 /// The errors of maintenance statements are raised at once, and all others when the statement runs.
 fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let located = |error| SqlError::located(error, sql);
     let statement = match parsed.subject() {
-        Subject::Maintenance => Ok(Some(into_arc(Maintenance::of(parsed).map_err(located)?))),
-        Subject::Reindex => Ok(Some(into_arc(Reindex::of(parsed).map_err(located)?))),
-        Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_arc)),
-        Subject::FromCurrent => Ok(Some(into_arc(SetFromCurrentStatement(parsed.clone())))),
-        Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_arc)),
-        Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_arc)),
-        Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_arc)),
-        Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(into_arc)),
-        Subject::Database => analyzer::ddl::DatabaseStatement::of(parsed).map(|statement| statement.map(into_arc)),
-        Subject::Role => analyzer::ddl::RoleStatement::of(parsed).map(|statement| statement.map(into_arc)),
-        Subject::EventTrigger => EventTriggerStatement::of(parsed).map(|statement| statement.map(into_arc)),
-        Subject::Subscription => SubscriptionStatement::of(parsed).map(|statement| statement.map(into_arc)),
-        Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(into_arc)),
+        Subject::Maintenance => Ok(Some(into_utility_statement(Maintenance::of(parsed).map_err(located)?))),
+        Subject::Reindex => Ok(Some(into_utility_statement(Reindex::of(parsed).map_err(located)?))),
+        Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_utility_statement)),
+        Subject::FromCurrent => Ok(Some(into_utility_statement(SetFromCurrentStatement(parsed.clone())))),
+        Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_utility_statement)),
+        Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_utility_statement)),
+        Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_utility_statement)),
+        Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(into_utility_statement)),
+        Subject::Database => {
+            analyzer::ddl::DatabaseStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
+        }
+        Subject::Role => {
+            analyzer::ddl::RoleStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
+        }
+        Subject::EventTrigger => {
+            EventTriggerStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
+        }
+        Subject::Subscription => {
+            SubscriptionStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
+        }
+        Subject::Publication => {
+            PublicationStatement::of(parsed, database).map(|statement| statement.map(into_utility_statement))
+        }
         _ => Ok(None),
     };
 
     let classified = match statement {
         Ok(Some(statement)) => Ok(ClassifiedStatement::Utility(statement)),
-        Ok(None) => classify_definition(parsed, sql, database),
+        Ok(None) => classify_ddl(parsed, sql, database),
         Err(error) => Err(located(error)),
     };
-    Ok(classified.unwrap_or_else(|error| ClassifiedStatement::Utility(into_arc(RejectedStatement(error)))))
+    Ok(classified
+        .unwrap_or_else(|error| ClassifiedStatement::Utility(into_utility_statement(RejectedStatement(error)))))
 }
 
 /// Classifies DDL for the objects of a schema, LOCK and SET CONSTRAINTS. Fails with 0A000 for any other statement.
-fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+fn classify_ddl(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let utility = Utility::of(parsed, database).map_err(|error| SqlError::located(error, sql))?;
     Ok(ClassifiedStatement::Utility(match utility {
-        Some(Utility::Define(_)) if CreatePgCron::matches(parsed) => into_arc(CreatePgCron(sql.to_owned())),
+        Some(Utility::Define(_)) if CreatePgCron::matches(parsed) => {
+            into_utility_statement(CreatePgCron(sql.to_owned()))
+        }
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
         Some(Utility::CreateTableAs(create)) => {
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
         }
-        Some(Utility::Ddl(ddl)) => into_arc(StatementWithSql { statement: *ddl, sql: sql.to_owned() }),
-        Some(Utility::CreateMaterializedView(create)) => into_arc(CreateMaterializedView(*create)),
-        Some(Utility::Refresh(refresh)) => into_arc(refresh),
-        Some(Utility::Lock(statement)) => into_arc(StatementWithSql { statement, sql: sql.to_owned() }),
-        Some(Utility::SetConstraints(set)) => into_arc(set),
+        Some(Utility::Ddl(ddl)) => into_utility_statement(StatementWithSql { statement: *ddl, sql: sql.to_owned() }),
+        Some(Utility::CreateMaterializedView(create)) => into_utility_statement(CreateMaterializedView(*create)),
+        Some(Utility::Refresh(refresh)) => into_utility_statement(refresh),
+        Some(Utility::Lock(statement)) => into_utility_statement(StatementWithSql { statement, sql: sql.to_owned() }),
+        Some(Utility::SetConstraints(set)) => into_utility_statement(set),
         None => {
             let verb = parsed.text().split_whitespace().next().unwrap_or_default();
             return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));

@@ -17,7 +17,7 @@ use crate::session::Session;
 
 /// The outcome of a dry run.
 #[derive(Default)]
-pub(crate) struct DryRun {
+pub(crate) struct DdlDryRun {
     /// The statement's changes. Each table has its present storage id and persistence, although its rows may not fit
     /// the descriptor.
     pub changes: CatalogChanges,
@@ -25,7 +25,7 @@ pub(crate) struct DryRun {
     pub notices: Vec<SqlError>,
 }
 
-impl DryRun {
+impl DdlDryRun {
     /// Returns `catalog` with the statement's changes.
     pub fn applied_to(&self, catalog: &CatalogSnapshot) -> CatalogSnapshot {
         let mut changed = self.changes.applied_to(catalog);
@@ -44,10 +44,10 @@ fn with_storage_of(new: &TableDescriptor, stored: &TableDescriptor) -> Arc<Table
 
 impl Session {
     /// Makes the dry run of a statement, without taking locks. Fails as the statement would on empty tables.
-    pub(crate) async fn dry_run(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DryRun> {
+    pub(crate) async fn dry_run_ddl(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DdlDryRun> {
         gateway::thread::enter().await?;
         self.transaction().check_ddl_allowed(statement).await?;
-        self.transaction().rebase();
+        self.transaction().rebase_schema_changes();
 
         let actual = self.snapshot();
         // Every table is pointed at a new storage id, under which no row exists.
@@ -77,7 +77,7 @@ impl Session {
                 *table = with_storage_of(table, stored);
             }
         }
-        Ok(DryRun { changes, notices: self.outbox.take_notices_after(earlier_notices) })
+        Ok(DdlDryRun { changes, notices: self.outbox.take_notices_after(earlier_notices) })
     }
 
     /// Applies a statement to `pending`, checks the result, and updates the objects that are derived from it.

@@ -45,7 +45,7 @@ pub(crate) struct EventTriggerState {
     /// The event whose triggers are running; `None` while the command itself runs.
     pub event: Option<DdlEvent>,
     /// The command once it has run. For CREATE SCHEMA, the statements within it follow.
-    commands: Vec<ExecutedCommand>,
+    executed_commands: Vec<ExecutedCommand>,
     dropped_objects: Option<DroppedObjects>,
     /// The command's events `table_rewrite`.
     pub rewrites: RewriteEvents,
@@ -57,7 +57,7 @@ fn not_in_trigger_error(function: &str, place: &str) -> SqlError {
 }
 
 /// Parses a statement; `None` if it fires no event triggers.
-fn ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
+fn parse_ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
     let (mut statements, has_split) = match pg::parse(sql) {
         Ok(statements) => (statements, false),
         Err(_) => (pg::parse(&split_points::without_clause(sql)?).ok()?, true),
@@ -69,26 +69,27 @@ fn ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
 }
 
 impl RoutineState {
-    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut EventTriggerState> {
+    pub(crate) fn innermost_event_trigger_state(&mut self) -> SqlResult<&mut EventTriggerState> {
         self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
 
     /// Returns the command whose event triggers are running, if the event is `required`.
-    fn firing_command(&self, required: Option<DdlEvent>) -> Option<&EventTriggerState> {
+    fn firing_event_trigger_state(&self, required: Option<DdlEvent>) -> Option<&EventTriggerState> {
         let frame = self.ddl_commands.last()?;
         let event = frame.event?;
         required.is_none_or(|required| required == event).then_some(frame)
     }
 
     /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
-    pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
-        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped_objects.as_ref());
+    pub(crate) fn dropped_object_rows(&self, name: &str) -> SqlResult<Rows> {
+        let dropped =
+            self.firing_event_trigger_state(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped_objects.as_ref());
         dropped.ok_or_else(|| not_in_trigger_error(name, "a sql_drop"))?.rows()
     }
 
     /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
-    pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
-        let frame = self.firing_command(Some(DdlEvent::TableRewrite));
+    pub(crate) fn eval_table_rewrite_function(&self, name: &str) -> SqlResult<Datum> {
+        let frame = self.firing_event_trigger_state(Some(DdlEvent::TableRewrite));
         let (table, reasons) = frame.ok_or_else(|| not_in_trigger_error(name, "a table_rewrite"))?.rewrites.current;
         Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
     }
@@ -104,21 +105,21 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         thread::enter().await?;
         self.catalog.held().await?;
-        let Some((parsed, command)) = ddl_command(&portal.prepared.sql) else {
-            return self.run_command(portal, single).await;
+        let Some((parsed, command)) = parse_ddl_command(&portal.prepared.sql) else {
+            return self.run_utility_statement(portal, single).await;
         };
 
         // A statement within CREATE SCHEMA fires no events of its own. It is reported with that command.
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
             let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
-            let (statement, executed) = runner.run_and_record(portal, false).await?;
-            self.transaction.routines.command_frame()?.commands.push(executed);
+            let (statement, executed) = runner.run_and_record_command(portal, false).await?;
+            self.transaction.routines.innermost_event_trigger_state()?.executed_commands.push(executed);
             return Ok(statement);
         }
 
         let depth = frames.len();
-        let checkpoint = self.checkpoint();
+        let checkpoint = self.retry_checkpoint();
         let mut retries = 0;
         loop {
             self.transaction
@@ -126,7 +127,7 @@ impl Session {
                 .ddl_commands
                 .push(EventTriggerState { tag: command.tag, ..EventTriggerState::default() });
             let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
-            let result = runner.run_between_events(portal, single).await;
+            let result = runner.run_with_start_and_end_events(portal, single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
 
             match result {
@@ -137,7 +138,7 @@ impl Session {
                         && retries < MAX_DDL_RETRIES =>
                 {
                     retries += 1;
-                    self.prepare_retry(&checkpoint).await?;
+                    self.roll_back_and_back_off(&checkpoint).await?;
                 }
                 other => return other,
             }
@@ -145,8 +146,8 @@ impl Session {
     }
 
     /// Calls the triggers of an event of the innermost running command. Must be called on the session's thread.
-    pub(crate) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
-        let frame = self.transaction.routines.command_frame()?;
+    pub(crate) fn call_event_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
+        let frame = self.transaction.routines.innermost_event_trigger_state()?;
         frame.event = Some(event);
         let tag = frame.tag;
         let catalog = self.snapshot();
@@ -155,7 +156,7 @@ impl Session {
                 Ok(executor::routine::call_event_trigger(runtime, oids::view(id), event, tag)?)
             })?;
         }
-        self.transaction.routines.command_frame()?.event = None;
+        self.transaction.routines.innermost_event_trigger_state()?.event = None;
         Ok(())
     }
 }
@@ -169,7 +170,11 @@ pub(super) struct EventTriggerRunner<'a> {
 
 impl EventTriggerRunner<'_> {
     /// Runs the command, and fires its events before and after it. With `single`, also commits.
-    async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
+    async fn run_with_start_and_end_events(
+        &mut self,
+        portal: &mut Portal,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         let tag = self.command.tag;
         let commits_itself = single && self.command.is_concurrent;
 
@@ -188,20 +193,20 @@ impl EventTriggerRunner<'_> {
         let is_watched =
             |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
         if is_watched(self.session, DdlEvent::TableRewrite) {
-            Box::pin(self.begin_rewrites()).await?;
+            Box::pin(self.begin_rewrite_events()).await?;
         }
         // Resolve what the command drops while it still exists.
         let named_objects =
             if is_watched(self.session, DdlEvent::SqlDrop) { Some(self.objects_to_drop().await?) } else { None };
 
-        let (statement, executed) = self.run_and_record(portal, commits_itself).await?;
-        self.session.fire_remaining_rewrites()?;
+        let (statement, executed) = self.run_and_record_command(portal, commits_itself).await?;
+        self.session.fire_remaining_rewrite_events()?;
 
         // Record what the command has done, for the functions by which the remaining triggers ask about it.
-        let frame = self.session.transaction.routines.command_frame()?;
+        let frame = self.session.transaction.routines.innermost_event_trigger_state()?;
         frame.dropped_objects =
             named_objects.map(|objects| executed.dropped(objects)).filter(|dropped| !dropped.is_empty());
-        frame.commands.insert(0, executed);
+        frame.executed_commands.insert(0, executed);
         if frame.dropped_objects.is_some() {
             self.fire_event(DdlEvent::SqlDrop).await?;
         }
@@ -214,14 +219,14 @@ impl EventTriggerRunner<'_> {
     }
 
     /// Runs the command itself, and keeps the catalogs before and after it.
-    async fn run_and_record(
+    async fn run_and_record_command(
         &mut self,
         portal: &mut Portal,
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
         let before = self.session.snapshot();
         let earlier_notices = self.session.outbox.notice_count();
-        let statement = self.session.run_command(portal, single).await;
+        let statement = self.session.run_utility_statement(portal, single).await;
         // A dry run for `table_rewrite` may already have sent some of the command's notices.
         self.session.outbox.drop_repeated_notices(earlier_notices, self.session.transaction.routines.dry_run_notices());
         self.session.outbox.order_notices(earlier_notices, &self.session.backend);
@@ -278,7 +283,8 @@ impl EventTriggerRunner<'_> {
 
         // A dry run executes the command on empty tables and discards it, which reveals the command's errors.
         if analyzer::ddl::object::DropStatement::of(self.parsed).is_some() {
-            let dry_run = self.session.dry_run(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
+            let dry_run =
+                self.session.dry_run_ddl(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
             if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
                 return Ok(());
             }
@@ -300,13 +306,13 @@ impl EventTriggerRunner<'_> {
             detach @ Ddl::AlterTable(_) => detach,
             _ => return Ok(()),
         };
-        self.session.dry_run(SchemaStatement::Ddl(&ddl, self.parsed.text())).await.map(drop)
+        self.session.dry_run_ddl(SchemaStatement::Ddl(&ddl, self.parsed.text())).await.map(drop)
     }
 
     /// Calls the triggers of an event of the innermost running command.
     async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
         thread::enter().await?;
-        self.session.call_triggers(event)
+        self.session.call_event_triggers(event)
     }
 }
 
@@ -321,14 +327,15 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
     }
 
     // Look at the newest catalog. Without a valid lease it may be stale, so assume that there are triggers.
-    access.rebase();
+    access.rebase_schema_changes();
     access.settings.is_on("event_triggers")
         && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
 }
 
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
-pub(crate) fn executed_commands(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
-    let frame = view.transaction.routines.firing_command(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
+pub(crate) fn executed_command_rows(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
+    let frame =
+        view.transaction.routines.firing_event_trigger_state(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
     let catalog = view.snapshot();
-    Ok(frame.commands.iter().map(|command| command.rows(&catalog)).collect::<SqlResult<Vec<_>>>()?.concat())
+    Ok(frame.executed_commands.iter().map(|command| command.rows(&catalog)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

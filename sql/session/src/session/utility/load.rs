@@ -27,7 +27,7 @@ impl UtilityStatement for LoadStatement {
 
             match self.0.strip_prefix("$libdir/").unwrap_or(&self.0) {
                 "plpgsql" => {
-                    for name in session.settings.reserve_plpgsql() {
+                    for name in session.settings.reserve_plpgsql_prefix() {
                         let message = format!("invalid configuration parameter name \"{name}\", removing it");
                         let warning = SqlError::notice(Severity::Warning, SqlState::INVALID_NAME, message);
                         session.outbox.add_notice(warning.with_detail("\"plpgsql\" is now a reserved prefix."));

@@ -28,7 +28,7 @@ use crate::session::{
     Session, SessionView, TransactionAccess,
     host::evaluator::SessionEvaluator,
     protocol::{outbox::Outbox, portal::RunningStatement},
-    settings::{STATISTICS_TARGET, log_settings::LogClass},
+    settings::{STATISTICS_TARGET_SETTING, log_settings::LogClass},
     transaction::table_locks,
 };
 
@@ -67,7 +67,7 @@ impl UtilityStatement for Maintenance {
             }
 
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER_TAG) {
-                check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
+                warn_if_system_table_denied(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
             for target in self.kept.iter().filter(|target| target.only && self.tag == "VACUUM") {
                 let (schema, name) = &target.table;
@@ -138,9 +138,9 @@ impl Session {
         // MAINTAIN suffices to choose the index, though ALTER TABLE … CLUSTER ON is for the owner.
         let owner = catalog.protection(&Securable::table(table)).owner;
         let role = (!catalog.acts_as(catalog.user(), owner)).then_some(owner);
-        let depth = self.settings_editor().enter_frame(&[], role)?;
+        let depth = self.settings_editor().enter_function_frame(&[], role)?;
         let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER_TAG), false).await;
-        self.settings.leave_frames(depth);
+        self.settings.leave_function_frames(depth);
         result.map(drop)
     }
 
@@ -213,25 +213,25 @@ impl Session {
         let rewrites = statement.full || statement.tag == CLUSTER_TAG;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
-            TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
+            TableLockRequest { wait: !statement.skip_locked, ..self.settings.table_lock_request(statement.tag) };
         self.transaction().check_not_as_of(statement.tag)?;
         // Wait for a valid catalog lease. A table that this transaction has created is invisible to others, and needs
         // no lock.
         self.catalog.held().await?;
-        let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
+        let locked = if table_locks::is_created_by_transaction(&self.catalog, table.id) {
             Ok(())
         } else {
             self.transaction().lock_table_by_id(table.id, name, mode, &lock_request).await
         };
 
         // The table may have been changed or dropped during the wait for its lock.
-        self.transaction().rebase();
+        self.transaction().rebase_schema_changes();
         // After a rewrite in PostgreSQL no column has `atthasmissing`, so show the same here.
         if rewrites
             && locked.is_ok()
             && self.snapshot().by_id(table.id).is_some_and(|current| current.shows_missing_values())
         {
-            change_descriptor(&mut self.transaction(), table.id, TableDescriptor::hide_missing_values)?;
+            update_table_descriptor(&mut self.transaction(), table.id, TableDescriptor::hide_missing_values)?;
         }
 
         let exists = self.snapshot().by_id(table.id).is_some();
@@ -279,7 +279,7 @@ impl Session {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
-        self.transaction().lock_tables_for("ANALYZE", locks).await?;
+        self.transaction().lock_tables_until_stable("ANALYZE", locks).await?;
 
         let catalog = self.snapshot();
         let statistics = Arc::clone(self.gateway.statistics());
@@ -297,7 +297,7 @@ impl Session {
                 self.outbox.add_notices(warnings);
             }
         }
-        finish_analysis(&mut self.transaction(), id, columns).await
+        finish_analyze(&mut self.transaction(), id, columns).await
     }
 }
 
@@ -306,7 +306,7 @@ fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<Anal
         catalog: view.snapshot(),
         automatic: false,
         columns: columns.to_vec(),
-        target: view.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
+        target: view.settings.show(STATISTICS_TARGET_SETTING)?.parse().unwrap_or(DEFAULT_TARGET),
         // Without a search path, an expression finds the names in its functions as an index does.
         format: FormatSettings { user: pg::User::default(), search_path: None, ..view.timed_settings() },
     })
@@ -314,7 +314,7 @@ fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<Anal
 
 /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
 /// `columns`, and `relhassubclass`.
-async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &[String]) -> SqlResult<()> {
+async fn finish_analyze(access: &mut TransactionAccess<'_>, id: u32, columns: &[String]) -> SqlResult<()> {
     let gateway = access.gateway;
     let catalog = access.snapshot();
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
@@ -327,11 +327,11 @@ async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &
     if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
         return Ok(());
     }
-    change_descriptor(access, id, |new| new.annotate(AnnotationKind::FormerChild, WHOLE, None))
+    update_table_descriptor(access, id, |new| new.annotate(AnnotationKind::FormerChild, WHOLE, None))
 }
 
 /// Changes the descriptor of a table that the transaction has locked.
-fn change_descriptor(
+fn update_table_descriptor(
     access: &mut TransactionAccess<'_>,
     id: u32,
     change: impl FnOnce(&mut TableDescriptor),
@@ -342,7 +342,7 @@ fn change_descriptor(
     let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
     change(&mut new);
     pending.put(Arc::new(new));
-    access.keep_schema_changes(pending)
+    access.set_pending_schema_changes(pending)
 }
 
 /// Fails with 42P01 or 42703 if a named table or column does not exist.
@@ -353,7 +353,7 @@ fn check_target_exists(
     let table = match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => table,
         // The name is that of another kind of relation, such as a view or a system table.
-        Err(_) if schema_of(catalog, name).is_some() => return Ok(()),
+        Err(_) if schema_of_relation(catalog, name).is_some() => return Ok(()),
         Err(error) => return Err(error),
     };
 
@@ -369,7 +369,7 @@ fn check_target_exists(
 }
 
 /// Returns the schema that has a relation of this name, including the system schemas.
-fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option<String> {
+fn schema_of_relation(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option<String> {
     let searched = catalog.searched().schemas().map(str::to_owned).chain([PG_CATALOG.to_owned()]);
     let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);
     let has_relation =
@@ -378,7 +378,7 @@ fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option
 }
 
 /// Warns if `name` is a system table that the user may not maintain.
-fn check_system_table(
+fn warn_if_system_table_denied(
     backend: &Backend,
     outbox: &mut Outbox,
     statement: &Maintenance,
@@ -388,7 +388,7 @@ fn check_system_table(
     let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
     let is_allowed = catalog.acts_as(catalog.user(), catalog::role::MAINTAIN_ALL)
         || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
-    if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
+    if !is_allowed && schema_of_relation(catalog, name).as_deref() == Some(PG_CATALOG) {
         let message = format!("permission denied to {} \"{}\", skipping it", statement.tag.to_lowercase(), name.1);
         outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     }

@@ -17,7 +17,7 @@ use crate::{
     session::{
         Session,
         protocol::portal::RunningStatement,
-        query::create_as::{CreateAsOutcome, allow_owner_to_fill, set_protection},
+        query::create_as::{CreateAsOutcome, allow_owner_to_fill, set_table_access_control},
     },
 };
 
@@ -66,7 +66,7 @@ impl UtilityStatement for Refresh {
 impl Session {
     /// Creates a materialized view without rows and refreshes it, so that its query runs as in every later refresh.
     async fn create_materialized_view(&mut self, create: &CreateTableAs) -> SqlResult<CreateAsOutcome> {
-        let (name, _) = self.view().resolve_new_name(&create.table)?;
+        let (name, _) = self.view().resolve_new_relation_name(&create.table)?;
         let empty = CreateTableAs { with_data: false, ..create.clone() };
         let outcome = self.create_and_fill_table(&empty, &[], &[], true).await?;
         if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
@@ -77,7 +77,7 @@ impl Session {
         let original_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let concurrently = false;
         let count = self.refresh_materialized_view(&name, concurrently, create.with_data).await?;
-        set_protection(&mut self.transaction(), original_protection)?;
+        set_table_access_control(&mut self.transaction(), original_protection)?;
         Ok(CreateAsOutcome::Filled(count))
     }
 
@@ -87,7 +87,7 @@ impl Session {
         loop {
             let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.view().session_snapshot())?;
             let Some(query) = statement.queries.pop() else { return Ok(None) };
-            if self.transaction().lock_query(&query)? {
+            if self.transaction().lock_query_tables(&query)? {
                 let mut first = None;
                 self.run_query(&query, Vec::new(), Default::default(), |executor, _| {
                     first = executor.row().next().cloned();
@@ -101,7 +101,7 @@ impl Session {
 
     /// Replaces a materialized view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, two identical rows without NULLs
     /// fail with 21000 rather than as a unique violation.
-    fn replace_rows(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
+    fn refresh_rows_concurrently(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
         self.query_first_value(&format!("DELETE FROM {view}"))?;
         let violation = match self.query_first_value(&format!("INSERT INTO {view} {query}")) {
             Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
@@ -167,9 +167,10 @@ impl Session {
 
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.ensure_open_transaction()?.deferred.lock().count();
-        let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
+        let depth =
+            self.settings_editor().enter_security_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = if concurrently {
-            self.replace_rows(&shown, &query).map(|()| 0)
+            self.refresh_rows_concurrently(&shown, &query).map(|()| 0)
         } else if with_data {
             self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], &[]).await
         } else {
@@ -178,14 +179,15 @@ impl Session {
 
         // A deferred trigger would run as the user who commits.
         let has_deferred = self.ensure_open_transaction().is_ok_and(|open| open.deferred.lock().count() > deferred);
-        let allowed = if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) };
-        self.settings.leave_frames(depth);
+        let allowed =
+            if has_deferred { self.settings.check_not_security_restricted("fire deferred trigger") } else { Ok(()) };
+        self.settings.leave_function_frames(depth);
 
         // Errors are raised only now, after the session has got its own role back.
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
         let count = filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
         allowed?;
-        set_protection(&mut self.transaction(), original_protection)?;
+        set_table_access_control(&mut self.transaction(), original_protection)?;
 
         // The view's query may have dropped the unique index that CONCURRENTLY requires.
         let has_key = |view: &catalog::Table| view.indexes.iter().any(|index| index.unique);

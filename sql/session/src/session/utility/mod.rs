@@ -29,11 +29,11 @@ use pg::settings::{Assignment, SetStatement};
 use syntax::{Command, SplitStatement};
 
 use self::command::SchemaStatement;
-pub(super) use self::dispatch::classify;
+pub(super) use self::dispatch::parse_and_classify;
 use super::{
     Session,
     protocol::portal::RunningStatement,
-    settings::{ROLE, SEED, SystemAssignment, log_settings::LogClass},
+    settings::{AlterSystemAssignment, ROLE_SETTING, SEED_SETTING, log_settings::LogClass},
 };
 use crate::session::settings::identity;
 
@@ -76,7 +76,7 @@ pub enum ClassifiedStatement {
     Command(Command),
 }
 
-fn into_arc<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
+fn into_utility_statement<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
     Arc::new(statement)
 }
 
@@ -102,19 +102,19 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
             // Validate the value of ALTER ROLE or ALTER DATABASE … SET. The setting `role` is only checked at login,
             // because its validity depends on who logs in.
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
-                && name != ROLE
+                && name != ROLE_SETTING
             {
-                session.view().check_setting(name, session.snapshot().user())?;
+                session.view().check_may_change_setting(name, session.snapshot().user())?;
                 session.settings.clone().set(name, value)?;
-                session.settings_editor().note_ignored_setting(name, value);
+                session.settings_editor().notify_if_setting_ignored(name, value);
             }
 
             if let Self::SystemSetting { name, value } = self
                 && !placement::PARAMETERS.contains(&name.as_str())
             {
-                let assignment = SystemAssignment::new(name, value.as_deref())?;
+                let assignment = AlterSystemAssignment::new(name, value.as_deref())?;
                 if let (super::settings::TEXT_SEARCH_CONFIG_SETTING, Some(value)) = (assignment.name, value) {
-                    identity::text_search_configuration(&session.snapshot(), value)?;
+                    identity::resolve_text_search_config(&session.snapshot(), value)?;
                 }
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
                 return session.run_schema_change(SchemaStatement::Role(&checked), single).await;
@@ -134,7 +134,7 @@ impl UtilityStatement for AlterDomain {
 impl UtilityStatement for SetStatement {
     fn needs_thread(&self) -> bool {
         // The state of `random()` belongs to the session's thread.
-        self.assignment.name.as_deref() == Some(SEED)
+        self.assignment.name.as_deref() == Some(SEED_SETTING)
     }
 
     fn log_class(&self) -> LogClass {

@@ -46,7 +46,7 @@ impl Session {
         };
         if let Some(table) = table {
             self.snapshot().check_owner(&Securable::table(&table))?;
-            let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
+            let keys = eval_split_keys(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
             self.split_at_keys(keys).await?;
         }
         Ok(RunningStatement::completed(tag))
@@ -60,7 +60,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
-        with_constant_env(&self.gateway, &self.settings.format, |env| {
+        with_constant_eval_env(&self.gateway, &self.settings.format, |env| {
             split_keys::keys(&described, None, &split.borders, env)
         })?;
 
@@ -72,7 +72,7 @@ impl Session {
         let snapshot = self.snapshot();
         // If the table already existed, IF NOT EXISTS has raised its notice, and nothing is split.
         if !existed && let Some(table) = snapshot.table(&described.schema, &described.name).cloned() {
-            let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
+            let keys = eval_split_keys(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
             if let Err(error) = self.split_at_keys(keys).await {
                 let message = format!("the table was created and its regions were not split: {}", error.message);
                 self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
@@ -87,12 +87,12 @@ impl Session {
     }
 }
 
-fn with_constant_env<T>(gateway: &Gateway, format: &FormatSettings, with: impl FnOnce(&Env<'_>) -> T) -> T {
+fn with_constant_eval_env<T>(gateway: &Gateway, format: &FormatSettings, with: impl FnOnce(&Env<'_>) -> T) -> T {
     let now_us = gateway.config().clock.wall_us() as i64;
     with(&Env { row: &[], params: &[], now_us, settings: format })
 }
 
-fn skip_missing(outbox: &mut Outbox, name: &str) -> Option<Table> {
+fn skip_missing_relation(outbox: &mut Outbox, name: &str) -> Option<Table> {
     let message = format!("relation \"{name}\" does not exist, skipping");
     outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
     None
@@ -107,7 +107,7 @@ fn table_to_split(
     let name = relation_name(name)?;
     match catalog.resolve(name.schema.as_deref(), &name.name) {
         Ok(table) => Ok(Some(Arc::clone(table))),
-        Err(_) if if_exists => Ok(skip_missing(outbox, &name.name)),
+        Err(_) if if_exists => Ok(skip_missing_relation(outbox, &name.name)),
         Err(error) => Err(error),
     }
 }
@@ -121,7 +121,7 @@ fn table_of_index(
     let name = relation_name(name)?;
     match catalog.table_of_index(name.schema.as_deref(), &name.name) {
         Some(table) => Ok(Some(Arc::clone(table))),
-        None if if_exists => Ok(skip_missing(outbox, &name.name)),
+        None if if_exists => Ok(skip_missing_relation(outbox, &name.name)),
         None => {
             let message = format!("index \"{}\" does not exist", name.name);
             Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
@@ -130,7 +130,7 @@ fn table_of_index(
 }
 
 /// Evaluates a SPLIT clause to the keys at which the table or its index is split. May add a notice to `outbox`.
-fn split_keys_of(
+fn eval_split_keys(
     gateway: &Gateway,
     format: &FormatSettings,
     outbox: &mut Outbox,
@@ -143,7 +143,7 @@ fn split_keys_of(
     };
 
     let boundaries =
-        with_constant_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
+        with_constant_eval_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
     if let Some(remark) = boundaries.remark {
         outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
     }

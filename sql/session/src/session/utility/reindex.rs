@@ -30,7 +30,7 @@ use crate::session::{
 const COMMAND_TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
-type TableIndexes = (u32, Option<Vec<u32>>);
+type ReindexTarget = (u32, Option<Vec<u32>>);
 
 impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {
@@ -81,7 +81,11 @@ fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
 
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
 /// for an unknown name, 42809 for another kind of relation, and 42501 without MAINTAIN.
-fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
+fn resolve_reindex_table<'a>(
+    catalog: &'a CatalogSnapshot,
+    name: &pg::TableName,
+    is_index: bool,
+) -> SqlResult<Option<&'a Table>> {
     let relation = catalog.securable_relation(name)?;
     let schema = name.0.as_deref();
     let table = match (relation.class, is_index) {
@@ -103,7 +107,11 @@ fn system_reindex_error() -> SqlError {
 
 /// Checks REINDEX CONCURRENTLY of an index, which the statement names itself if `is_named`. Returns the warning with
 /// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
-fn concurrent_skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
+fn concurrent_reindex_skip_warning(
+    table: &TableDescriptor,
+    codec: &IndexCodec,
+    is_named: bool,
+) -> SqlResult<Option<SqlError>> {
     let index = &codec.descriptor;
     let is_exclusion = table.exclusions().any(|(excluding, _)| excluding.id == index.id);
     if is_exclusion && is_named {
@@ -138,7 +146,7 @@ impl Session {
         }
 
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-        self.transaction().lock_tables_for(COMMAND_TAG, |_| vec![(id, mode)]).await?;
+        self.transaction().lock_tables_until_stable(COMMAND_TAG, |_| vec![(id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
 
         let gateway = Arc::clone(&self.gateway);
@@ -147,13 +155,13 @@ impl Session {
             match indexes {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
-                _ if let Some(warning) = concurrent_skip_warning(&target.table, index, indexes.is_some())? => {
+                _ if let Some(warning) = concurrent_reindex_skip_warning(&target.table, index, indexes.is_some())? => {
                     self.outbox.add_notice(warning)
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
-                    let holder = self.transaction().locking_txn().await?;
-                    let lock_request = self.settings.lock_request(COMMAND_TAG);
+                    let holder = self.transaction().kv_txn_for_locks().await?;
+                    let lock_request = self.settings.table_lock_request(COMMAND_TAG);
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
                     let built = guard
@@ -178,9 +186,9 @@ impl Session {
             return Ok(());
         }
 
-        let waiter = self.transaction().locking_txn().await?;
+        let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
-        let lock_request = self.settings.lock_request(COMMAND_TAG);
+        let lock_request = self.settings.table_lock_request(COMMAND_TAG);
         self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
         // That transaction served only to wait.
         self.rollback();
@@ -214,9 +222,9 @@ impl Session {
 
         // A table that this transaction has created is "unpublished": no one else sees it, so its rows need no locks,
         // and it is written in the separate KV transaction `filling`.
-        let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
-        let locking =
-            Some(self.transaction().row_locking(COMMAND_TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let (reader, filling) = self.transaction().reader_at_new_snapshot(&[table.id]).await?;
+        let locking = Some(self.transaction().row_lock_options(COMMAND_TAG)?)
+            .filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let guard = self.guard();
         let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
@@ -251,7 +259,7 @@ fn indexes_to_rebuild(
     access: &mut TransactionAccess<'_>,
     statement: &Reindex,
     single: bool,
-) -> SqlResult<Vec<TableIndexes>> {
+) -> SqlResult<Vec<ReindexTarget>> {
     let catalog = access.snapshot();
     let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
     let with_all_indexes = |table: &Table| (table.id, None);
@@ -261,7 +269,7 @@ fn indexes_to_rebuild(
     match &statement.scope {
         scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
             let is_index = matches!(scope, ReindexScope::Index(_));
-            let Some(table) = named_table(&catalog, name, is_index)? else {
+            let Some(table) = resolve_reindex_table(&catalog, name, is_index)? else {
                 if statement.concurrently {
                     return Err(system_reindex_error());
                 }

@@ -32,7 +32,7 @@ use crate::session::{
 };
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
-const ORIGIN_TAKEOVER_ATTEMPTS: u32 = 20;
+const MAX_ORIGIN_TAKEOVER_ATTEMPTS: u32 = 20;
 /// The `pg_proc.oid` of `pg_stat_reset_subscription_stats`.
 const RESET_STATS_FUNCTION_OID: u32 = 6232;
 
@@ -48,7 +48,7 @@ fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
 }
 
 /// Returns the ids of the local tables that have the names of published ones. Fails with 42P01 or 42809.
-fn local_tables(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlResult<Vec<u32>> {
+fn resolve_local_table_ids(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlResult<Vec<u32>> {
     let id = |(schema, name): &(String, String)| {
         catalog.securable_schema(schema)?;
         catalog.securable_relation(&(Some(schema.clone()), name.clone()))?;
@@ -80,7 +80,7 @@ impl SubscriptionCommand<'_> {
         }
 
         // Compute the subscription as the statement would leave it, from the newest catalog.
-        self.session.transaction().rebase();
+        self.session.transaction().rebase_schema_changes();
         let object = match (changed(&self.session.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
@@ -97,7 +97,7 @@ impl SubscriptionCommand<'_> {
             return self.drop_with_slot(object.id, &subscription, slot).await;
         }
         if statement.fetches_tables().is_some() {
-            return self.change_with_tables(&subscription, creates_slot).await;
+            return self.run_with_published_tables(&subscription, creates_slot).await;
         }
 
         let completed = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
@@ -156,7 +156,7 @@ impl SubscriptionCommand<'_> {
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
-    async fn change_with_tables(
+    async fn run_with_published_tables(
         &mut self,
         subscription: &Subscription,
         creates_slot: bool,
@@ -171,7 +171,7 @@ impl SubscriptionCommand<'_> {
         }
 
         let names = guard.run(publisher.tables(&subscription.publications)).await?;
-        let tables = local_tables(&self.session.snapshot(), &names)?;
+        let tables = resolve_local_table_ids(&self.session.snapshot(), &names)?;
 
         let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
@@ -246,7 +246,7 @@ impl SubscriptionCommand<'_> {
 
 /// Adds a statement's change of the catalog to `pending`, and writes the subscription's other state in the open
 /// transaction. `tables` has the ids of the tables that the subscription is to have. Returns the command tag.
-pub(crate) async fn change_subscription(
+pub(crate) async fn apply_subscription_change(
     access: &mut TransactionAccess<'_>,
     pending: &mut PendingDdl,
     statement: &SubscriptionStatement,
@@ -278,7 +278,7 @@ pub(crate) async fn change_subscription(
 
 /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
 pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: Option<&Datum>) -> SqlResult<()> {
-    origins::check_execute(&view.snapshot(), RESET_STATS_FUNCTION_OID)?;
+    origins::check_execute_privilege(&view.snapshot(), RESET_STATS_FUNCTION_OID)?;
     let oid = oid.and_then(Datum::as_i64);
     if oid == Some(0) {
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
@@ -303,7 +303,7 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
 
 /// Ends the session that holds an origin, and makes `holder` hold it.
 async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionRef) -> SqlResult<()> {
-    let mut attempts_left = ORIGIN_TAKEOVER_ATTEMPTS;
+    let mut attempts_left = MAX_ORIGIN_TAKEOVER_ATTEMPTS;
     loop {
         let former = origin.newest_progress(client).await?.holder;
         if let Some(former) = former.filter(|former| *former != holder)

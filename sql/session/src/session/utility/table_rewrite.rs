@@ -32,7 +32,7 @@ use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
-use super::{command::SchemaStatement, dry_run::DryRun, event_triggers::EventTriggerRunner};
+use super::{command::SchemaStatement, dry_run::DdlDryRun, event_triggers::EventTriggerRunner};
 use crate::session::{Session, transaction::RoutineState};
 
 /// The oid of a table that is rewritten, and the reasons.
@@ -44,17 +44,17 @@ pub(crate) struct RewriteEvents {
     /// The event that has fired last.
     pub current: TableRewrite,
     /// The events that are still to fire.
-    queue: VecDeque<TableRewrite>,
+    pending_events: VecDeque<TableRewrite>,
     /// The command's dry run. It has no changes once the command has run.
-    dry_run: DryRun,
+    dry_run: DdlDryRun,
     /// Whether the command has started to change rows.
     has_started_rewrite: bool,
     /// The catalog that a trigger has used last, and the same catalog with the changes of the dry run.
-    catalogs: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
+    cached_catalog_pair: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
 }
 
 /// Returns true if a scan's result may depend on whether its table has the present definition or the definition `new`.
-fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
+fn scan_depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
     let old = &scan.table;
     let is_read = |at: usize| scan.columns.iter().any(|(_, column)| *column == ScanColumn::Column(at));
     let is_kept = |at: usize| {
@@ -85,7 +85,7 @@ fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
 }
 
 /// Returns true if `new` has no schema change beyond those of `old`, an earlier state of the same transaction.
-fn has_same_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
+fn has_same_schema_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
     fn are_same<T>(old: &[Arc<T>], new: &[Arc<T>]) -> bool {
         old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr))
     }
@@ -108,7 +108,7 @@ impl RoutineState {
     }
 
     /// Returns the events of each command whose `table_rewrite` triggers are running, outermost first.
-    fn firing_rewrites(&self) -> impl Iterator<Item = &RewriteEvents> {
+    fn firing_rewrite_events(&self) -> impl Iterator<Item = &RewriteEvents> {
         let frames = self.ddl_commands.iter();
         frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
     }
@@ -116,9 +116,9 @@ impl RoutineState {
     /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
     /// that a `table_rewrite` trigger sees the new definitions of its command.
     pub(crate) fn introspection_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        self.firing_rewrites().fold(catalog, |catalog, rewrites| {
+        self.firing_rewrite_events().fold(catalog, |catalog, rewrites| {
             // Deriving a catalog is costly, so the last result is reused while the base catalog is the same.
-            let mut cached = rewrites.catalogs.lock();
+            let mut cached = rewrites.cached_catalog_pair.lock();
             cached.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
             let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
             Arc::clone(&cached.get_or_insert_with(derive)[1])
@@ -128,7 +128,7 @@ impl RoutineState {
     /// Fails with 0A000 if a query of a `table_rewrite` trigger reads columns that the command changes, or writes a
     /// table that the command may already have copied.
     pub(crate) fn check_use_during_rewrite(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
-        for rewrites in self.firing_rewrites() {
+        for rewrites in self.firing_rewrite_events() {
             let altered = |id: u32| rewrites.dry_run.changes.put.iter().find(|table| table.id == id);
             let refusal = |what: &str, table: &TableDescriptor| {
                 Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
@@ -137,7 +137,7 @@ impl RoutineState {
             for node in plan.nodes() {
                 if let NodeKind::Scan(scan) = &*node.kind
                     && let Some(new) = altered(scan.table.id)
-                    && depends_on_definition(scan, new)
+                    && scan_depends_on_definition(scan, new)
                 {
                     return refusal("reading the changed columns of", new);
                 }
@@ -155,67 +155,69 @@ impl RoutineState {
 
 impl Session {
     /// Fires the next `count` events of the innermost command, as far as it has any.
-    fn fire_rewrites(&mut self, count: usize) -> SqlResult<()> {
+    fn fire_rewrite_events(&mut self, count: usize) -> SqlResult<()> {
         for _ in 0..count {
-            let rewrites = &mut self.transaction.routines.command_frame()?.rewrites;
-            let Some(next) = rewrites.queue.pop_front() else { break };
+            let rewrites = &mut self.transaction.routines.innermost_event_trigger_state()?.rewrites;
+            let Some(next) = rewrites.pending_events.pop_front() else { break };
             rewrites.current = next;
-            self.call_triggers(DdlEvent::TableRewrite)?;
+            self.call_event_triggers(DdlEvent::TableRewrite)?;
         }
         Ok(())
     }
 
     /// Fires the running command's events up to that of the table with this id. Fails with 0A000 if a trigger changes
     /// the schema, because the command works on its own copy of the catalog and would overwrite that change.
-    pub(crate) fn fire_rewrites_before_scan(&mut self, table: u32) -> SqlResult<()> {
+    pub(crate) fn fire_rewrite_events_before_scan(&mut self, table: u32) -> SqlResult<()> {
         let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
-        let position = frame.and_then(|frame| frame.rewrites.queue.iter().position(|(oid, _)| *oid == oids::of(table)));
+        let position =
+            frame.and_then(|frame| frame.rewrites.pending_events.iter().position(|(oid, _)| *oid == oids::of(table)));
         let Some(position) = position else { return Ok(()) };
 
         // Compare the transaction's uncommitted schema changes before and after the triggers.
         let before = self.ensure_open_transaction()?.pending.clone();
-        self.fire_rewrites(position + 1)?;
+        self.fire_rewrite_events(position + 1)?;
         let after = self.ensure_open_transaction()?.pending.clone();
 
         let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
-        if !has_same_changes(old, new) {
+        if !has_same_schema_changes(old, new) {
             return Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables"));
         }
         Ok(())
     }
 
     /// Fires the events that are left after the command has run.
-    pub(crate) fn fire_remaining_rewrites(&mut self) -> SqlResult<()> {
-        let rewrites = &mut self.transaction.routines.command_frame()?.rewrites;
-        *rewrites = RewriteEvents { queue: std::mem::take(&mut rewrites.queue), ..RewriteEvents::default() };
-        self.fire_rewrites(usize::MAX)
+    pub(crate) fn fire_remaining_rewrite_events(&mut self) -> SqlResult<()> {
+        let rewrites = &mut self.transaction.routines.innermost_event_trigger_state()?.rewrites;
+        *rewrites =
+            RewriteEvents { pending_events: std::mem::take(&mut rewrites.pending_events), ..RewriteEvents::default() };
+        self.fire_rewrite_events(usize::MAX)
     }
 }
 
 impl EventTriggerRunner<'_> {
     /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
     /// error of the command that does not depend on rows.
-    pub(crate) async fn begin_rewrites(&mut self) -> SqlResult<()> {
+    pub(crate) async fn begin_rewrite_events(&mut self) -> SqlResult<()> {
         let rewrites = match AlterStoredType::of(self.parsed.text()) {
-            Some(alter) => self.rewrites_of_type(&alter).await?,
-            None => self.rewrites_of_table().await?,
+            Some(alter) => self.rewrites_for_alter_type(&alter).await?,
+            None => self.rewrites_for_alter_table().await?,
         };
         let Some((queue, dry_run)) = rewrites else { return Ok(()) };
 
         for notice in &dry_run.notices {
             self.session.backend.notice(notice.clone());
         }
-        self.session.transaction.routines.command_frame()?.rewrites =
-            RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
+        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites =
+            RewriteEvents { pending_events: queue, dry_run, ..RewriteEvents::default() };
 
-        self.session.fire_rewrites(1)?;
-        self.session.transaction.routines.command_frame()?.rewrites.has_started_rewrite = true;
+        self.session.fire_rewrite_events(1)?;
+        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites.has_started_rewrite = true;
         Ok(())
     }
 
     /// Returns the events and the dry run of an ALTER TABLE; `None` if the statement rewrites no table.
-    async fn rewrites_of_table(&mut self) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+    async fn rewrites_for_alter_table(&mut self) -> SqlResult<Option<(VecDeque<TableRewrite>, DdlDryRun)>> {
         let Ok(Some(Utility::Ddl(ddl))) = Utility::of(self.parsed, &self.session.backend.database.name) else {
             return Ok(None);
         };
@@ -233,21 +235,21 @@ impl EventTriggerRunner<'_> {
         }
 
         self.session.check_tables_not_in_use(Some(&*ddl), &catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
-        Ok(Some((rewrites.into(), self.session.dry_run(statement).await?)))
+        Ok(Some((rewrites.into(), self.session.dry_run_ddl(statement).await?)))
     }
 
-    /// Like [`Self::rewrites_of_table`], for the typed tables that follow an ALTER TYPE.
-    async fn rewrites_of_type(
+    /// Like [`Self::rewrites_for_alter_table`], for the typed tables that follow an ALTER TYPE.
+    async fn rewrites_for_alter_type(
         &mut self,
         alter: &AlterStoredType,
-    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DdlDryRun)>> {
         let statement = SchemaStatement::Define(self.parsed.text(), "ALTER TYPE");
         self.session.transaction().begin_schema_change(statement).await?;
         if !alter.alters_typed_tables(&self.session.snapshot()) {
             return Ok(None);
         }
 
-        let dry_run = self.session.dry_run(statement).await?;
+        let dry_run = self.session.dry_run_ddl(statement).await?;
         let catalog = self.session.snapshot();
         let session_snapshot = self.session.view().session_snapshot();
         let zone = &self.session.settings.format.time_zone;

@@ -20,7 +20,7 @@ use crate::session::{Session, node::SqlNode};
 
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
-    pub(crate) async fn run_commit_actions(&mut self) -> SqlResult<()> {
+    pub(crate) async fn run_on_commit_actions(&mut self) -> SqlResult<()> {
         let catalog = self.snapshot();
         let schema = self.view().temporary_schema();
         let tables = |action| {
@@ -44,7 +44,7 @@ impl Session {
         }
 
         if !dropped.is_empty() {
-            let request = cascading_drop(dropped.iter().map(|table| table.address()));
+            let request = drop_cascade_request(dropped.iter().map(|table| table.address()));
             let notice_count = self.outbox.notice_count();
             self.run_ddl_uncommitted(SchemaStatement::Drop(&request), false).await?;
             self.outbox.truncate_notices(notice_count);
@@ -76,9 +76,9 @@ impl Session {
 
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
-        let depth = self.settings_editor().enter_frame(&[], Some(POSTGRES_OID))?;
+        let depth = self.settings_editor().enter_function_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.run_ddl_uncommitted(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
-        self.settings.leave_frames(depth);
+        self.settings.leave_function_frames(depth);
         changed.map(drop)
     }
 
@@ -96,7 +96,7 @@ impl Session {
         let catalog = self.snapshot();
         let single = !self.transaction.in_block();
         let members = catalog.members_of(schema).into_iter();
-        let request = cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
+        let request = drop_cascade_request(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
         if request.named.is_empty() {
             return;
         }
@@ -117,7 +117,7 @@ impl Session {
 impl SqlNode {
     /// Drops the temporary objects left by sessions whose node has stopped or restarted. Does nothing unless all nodes
     /// answer, because the sessions of an unreachable node may still be running.
-    pub(crate) async fn drop_orphaned_temp(self: &Arc<Self>) -> SqlResult<()> {
+    pub(crate) async fn drop_orphaned_temp_objects(self: &Arc<Self>) -> SqlResult<()> {
         let all = self.gateway.known_catalog();
         let mut schemas = Vec::new();
         for database in all.databases() {
@@ -155,6 +155,6 @@ fn owner_gateway_id(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 
-fn cascading_drop(named: impl Iterator<Item = Address>) -> Request {
+fn drop_cascade_request(named: impl Iterator<Item = Address>) -> Request {
     Request { named: named.collect(), cascade: true, ..Request::default() }
 }

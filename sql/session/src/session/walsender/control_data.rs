@@ -13,7 +13,7 @@ use super::slots;
 use crate::session::SessionView;
 
 /// The cluster's timeline. A failover does not fork the history, so there is only one.
-pub(super) const TIMELINE: i32 = 1;
+pub(super) const TIMELINE_ID: i32 = 1;
 /// The `pg_control_version` of PostgreSQL 18.
 const CONTROL_VERSION: i32 = 1800;
 /// The `catalog_version_no` of PostgreSQL 18.
@@ -22,20 +22,20 @@ const CATALOG_VERSION: i32 = 202_506_291;
 const CHECKPOINT_COUNTER_COLUMNS: usize = 11;
 
 /// Returns the row of `pg_control_system`.
-pub(crate) fn control_system(view: &SessionView<'_>) -> Rows {
+pub(crate) fn pg_control_system(view: &SessionView<'_>) -> Rows {
     let identifier = Value::Int8(system_identifier(view.gateway));
     vec![vec![Value::Int4(CONTROL_VERSION), Value::Int4(CATALOG_VERSION), identifier, checkpoint_time(view)]]
 }
 
 /// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
-pub(crate) async fn control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows> {
+pub(crate) async fn pg_control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows> {
     let position = Lsn::at(slots::closed_timestamp(view.gateway).await?).0.cast_signed();
     let redo_wal_file = Value::Null;
     let full_page_writes = Value::Bool(true);
     let logical_decoding = Value::Bool(true);
 
     let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
-    row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
+    row.extend([Value::Int4(TIMELINE_ID), Value::Int4(TIMELINE_ID), full_page_writes, logical_decoding]);
     row.extend(std::iter::repeat_n(Value::Null, CHECKPOINT_COUNTER_COLUMNS));
     row.push(checkpoint_time(view));
     Ok(vec![row])

@@ -8,7 +8,7 @@ use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSetti
 
 use crate::session::{
     SessionView,
-    host::{SessionHost, nested_reads::note_observation},
+    host::{SessionHost, nested_reads::note_external_observation},
 };
 
 /// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the
@@ -26,16 +26,16 @@ pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: Out
 }
 
 /// The arguments of `pg_logical_slot_get_changes` and its kin.
-struct ChangesRequest<'a> {
-    slot: &'a str,
+struct SlotChangesRequest<'a> {
+    slot_name: &'a str,
     /// Only commits before this position are returned.
     upto_lsn: Option<Lsn>,
     /// The result ends with the transaction that brings it to this many rows.
     max_rows: Option<usize>,
-    options: Vec<(String, Option<String>)>,
+    plugin_options: Vec<(String, Option<String>)>,
 }
 
-impl<'a> ChangesRequest<'a> {
+impl<'a> SlotChangesRequest<'a> {
     fn new(arguments: &'a [Value]) -> SqlResult<Self> {
         let null = |what: &str| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} must not be null"));
         let refused = |rule: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("array must {rule}"));
@@ -51,8 +51,8 @@ impl<'a> ChangesRequest<'a> {
         let words = words.ok_or_else(|| refused("not contain nulls"))?;
         let (pairs, []) = words.as_chunks::<2>() else { return Err(refused("have even number of elements")) };
 
-        Ok(ChangesRequest {
-            slot,
+        Ok(SlotChangesRequest {
+            slot_name: slot,
             upto_lsn: match end {
                 Value::Int8(end) if *end != 0 => Some(Lsn(end.cast_unsigned())),
                 _ => None,
@@ -61,7 +61,7 @@ impl<'a> ChangesRequest<'a> {
                 Value::Int4(rows) if *rows != 0 => Some(usize::try_from(*rows).unwrap_or(0)),
                 _ => None,
             },
-            options: pairs.iter().map(|[name, value]| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
+            plugin_options: pairs.iter().map(|[name, value]| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
         })
     }
 }
@@ -73,8 +73,8 @@ struct ChangeRows {
     /// The number of rows at the end that wait for the position of the change that they announce.
     rows_awaiting_lsn: usize,
     /// The position up to which `rows` has all commits.
-    end: Lsn,
-    transactions: u64,
+    end_lsn: Lsn,
+    transaction_count: u64,
     bytes: u64,
 }
 
@@ -84,7 +84,7 @@ impl ChangeRows {
         let (lsn, xid, data, ends_transaction) = match output {
             Output::Message { lsn, xid, data, ends_transaction } => (lsn, xid, data, ends_transaction),
             Output::Position(position) => {
-                self.end = position;
+                self.end_lsn = position;
                 return true;
             }
         };
@@ -102,8 +102,8 @@ impl ChangeRows {
         }
 
         if ends_transaction {
-            self.end = lsn;
-            self.transactions += 1;
+            self.end_lsn = lsn;
+            self.transaction_count += 1;
         }
         ends_transaction
     }
@@ -112,15 +112,16 @@ impl ChangeRows {
 impl SessionHost<'_> {
     /// Runs `function`, which is `pg_logical_slot_{get,peek}_{changes,binary_changes}`. Those for text fail with 0A000,
     /// because the output of `pgoutput` is binary.
-    pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+    pub(crate) fn read_slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         // The changes come from other sessions, so later statements of the calling function need a new snapshot.
-        note_observation();
-        let request = ChangesRequest::new(arguments)?;
+        note_external_observation();
+        let request = SlotChangesRequest::new(arguments)?;
         let mut session = self.session.borrow_mut();
-        let mut slot =
-            self.guard.block_on(Box::pin(session.transaction().slot_access().acquire_slot(request.slot)))??;
+        let mut slot = self
+            .statement_guard
+            .block_on(Box::pin(session.transaction().slot_access().acquire_slot(request.slot_name)))??;
 
-        let options = OutputOptions::parse(&request.options)?;
+        let options = OutputOptions::parse(&request.plugin_options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(
                 "logical decoding output plugin \"pgoutput\" produces binary output, but function \
@@ -130,16 +131,16 @@ impl SessionHost<'_> {
         }
 
         // Decode up to a timestamp above all finished commits, so that the call ends even while others keep writing.
-        let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
-        let present = Lsn::at(self.guard.block_on(closing)??);
+        let closing = replication::closed_timestamp(session.gateway.client(), &*self.statement_guard.clock);
+        let present = Lsn::at(self.statement_guard.block_on(closing)??);
         let start = slot.begin_read(Lsn::default(), &options)?;
-        let mut decoder = self.guard.block_on(new_decoder(&session.view(), start, options))??;
+        let mut decoder = self.statement_guard.block_on(new_decoder(&session.view(), start, options))??;
         decoder.stop_at(request.upto_lsn.map_or(present, |end| end.min(present)));
 
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {
-            self.guard.check(0)?;
-            let batch = self.guard.block_on(decoder.next())?;
+            self.statement_guard.check(0)?;
+            let batch = self.statement_guard.block_on(decoder.next())?;
             // A slot that has become invalid explains a failed read better than the stores do.
             slot.check_readable()?;
             for output in batch? {
@@ -149,10 +150,10 @@ impl SessionHost<'_> {
             }
         }
 
-        slot.count_decoded(result.transactions, result.bytes);
+        slot.add_decoding_stats(result.transaction_count, result.bytes);
         // The `get` functions consume the changes. The `peek` functions leave the slot where it is.
         if function.starts_with("pg_logical_slot_get_") {
-            self.guard.block_on(Box::pin(slot.confirm(result.end)))??;
+            self.statement_guard.block_on(Box::pin(slot.confirm_flushed_lsn(result.end_lsn)))??;
         }
         Ok(result.rows)
     }

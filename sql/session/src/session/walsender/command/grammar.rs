@@ -79,15 +79,16 @@ enum Token {
 ///
 /// Fails with 42601 for bad syntax, 22023 for a bad option value, and 0A000 for physical replication and `two_phase`.
 pub(super) fn parse(text: &str) -> SqlResult<Option<ReplicationCommand>> {
-    let mut parser = Parser { rest: text };
-    let Ok(Token::Keyword(keyword)) = parser.token() else { return Ok(None) };
+    let mut parser = Parser { remaining_text: text };
+    let Ok(Token::Keyword(keyword)) = parser.next_token() else { return Ok(None) };
     let command = match keyword {
         "IDENTIFY_SYSTEM" => ReplicationCommand::IdentifySystem,
         "CREATE_REPLICATION_SLOT" => ReplicationCommand::CreateSlot(parser.parse_create_slot()?),
-        "DROP_REPLICATION_SLOT" => {
-            ReplicationCommand::DropSlot { slot: parser.name()?, wait: parser.accept(&Token::Keyword("WAIT")) }
-        }
-        "START_REPLICATION" => parser.parse_start()?,
+        "DROP_REPLICATION_SLOT" => ReplicationCommand::DropSlot {
+            slot: parser.parse_identifier()?,
+            wait: parser.accept(&Token::Keyword("WAIT")),
+        },
+        "START_REPLICATION" => parser.parse_start_replication()?,
         "BASE_BACKUP" | "READ_REPLICATION_SLOT" | "TIMELINE_HISTORY" => {
             return Err(SqlError::unsupported(format!("{keyword}, which belongs to physical replication,")));
         }
@@ -106,32 +107,32 @@ fn syntax_error() -> SqlError {
 /// The text of a command that has not been parsed yet.
 #[derive(Clone, Copy)]
 struct Parser<'a> {
-    rest: &'a str,
+    remaining_text: &'a str,
 }
 
 impl<'a> Parser<'a> {
     /// Parses `name [TEMPORARY] LOGICAL plugin [(option, …) | keyword …]`.
     fn parse_create_slot(&mut self) -> SqlResult<CreateSlotArgs> {
-        let name = self.name()?;
+        let name = self.parse_identifier()?;
         let is_temporary = self.accept(&Token::Keyword("TEMPORARY"));
         if self.accept(&Token::Keyword("PHYSICAL")) {
             return Err(SqlError::unsupported("a physical replication slot"));
         }
 
         self.expect(&Token::Keyword("LOGICAL"))?;
-        let plugin = self.name()?;
+        let plugin = self.parse_identifier()?;
         let options = if self.accept(&Token::Symbol('(')) {
-            self.options(Self::slot_option)?
+            self.parse_option_list(Self::parse_slot_option)?
         } else {
-            std::iter::from_fn(|| self.keyword_option()).take(MAX_OPTIONS).collect()
+            std::iter::from_fn(|| self.parse_legacy_slot_option()).take(MAX_OPTIONS).collect()
         };
-        Ok(CreateSlotArgs { name, plugin, is_temporary, snapshot: snapshot_action(&options)? })
+        Ok(CreateSlotArgs { name, plugin, is_temporary, snapshot: parse_snapshot_action(&options)? })
     }
 
     /// Parses `SLOT name LOGICAL position [(option, …)]`.
-    fn parse_start(&mut self) -> SqlResult<ReplicationCommand> {
-        let slot = if self.accept(&Token::Keyword("SLOT")) { Some(self.name()?) } else { None };
-        let slot = match (slot, self.token()?) {
+    fn parse_start_replication(&mut self) -> SqlResult<ReplicationCommand> {
+        let slot = if self.accept(&Token::Keyword("SLOT")) { Some(self.parse_identifier()?) } else { None };
+        let slot = match (slot, self.next_token()?) {
             (Some(slot), Token::Keyword("LOGICAL")) => slot,
             (_, Token::Keyword("PHYSICAL") | Token::Position(_)) => {
                 return Err(SqlError::unsupported("physical replication"));
@@ -139,13 +140,20 @@ impl<'a> Parser<'a> {
             _ => return Err(syntax_error()),
         };
 
-        let Token::Position(start) = self.token()? else { return Err(syntax_error()) };
-        let options = if self.accept(&Token::Symbol('(')) { self.options(Self::plugin_option)? } else { Vec::new() };
+        let Token::Position(start) = self.next_token()? else { return Err(syntax_error()) };
+        let options = if self.accept(&Token::Symbol('(')) {
+            self.parse_option_list(Self::parse_plugin_option)?
+        } else {
+            Vec::new()
+        };
         Ok(ReplicationCommand::Start { slot, start, options })
     }
 
     /// Parses a list of options and its closing parenthesis.
-    fn options(&mut self, option: fn(&mut Self) -> SqlResult<CommandOption>) -> SqlResult<Vec<CommandOption>> {
+    fn parse_option_list(
+        &mut self,
+        option: fn(&mut Self) -> SqlResult<CommandOption>,
+    ) -> SqlResult<Vec<CommandOption>> {
         let mut options = vec![option(self)?];
         while self.accept(&Token::Symbol(',')) {
             if options.len() == MAX_OPTIONS {
@@ -158,13 +166,13 @@ impl<'a> Parser<'a> {
         Ok(options)
     }
 
-    fn plugin_option(&mut self) -> SqlResult<CommandOption> {
-        let name = self.name()?;
+    fn parse_plugin_option(&mut self) -> SqlResult<CommandOption> {
+        let name = self.parse_identifier()?;
         Ok((name, self.accept_with(|token| if let Token::Text(value) = token { Some(value) } else { None })))
     }
 
-    fn slot_option(&mut self) -> SqlResult<CommandOption> {
-        let name = match self.token()? {
+    fn parse_slot_option(&mut self) -> SqlResult<CommandOption> {
+        let name = match self.next_token()? {
             Token::Name(name) => name,
             Token::Keyword(keyword) => keyword.to_ascii_lowercase(),
             _ => return Err(syntax_error()),
@@ -177,7 +185,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses an option of a slot in the syntax of PostgreSQL 14 and earlier.
-    fn keyword_option(&mut self) -> Option<CommandOption> {
+    fn parse_legacy_slot_option(&mut self) -> Option<CommandOption> {
         let (name, value) = self.accept_with(|token| match token {
             Token::Keyword("EXPORT_SNAPSHOT") => Some(("snapshot", "export")),
             Token::Keyword("NOEXPORT_SNAPSHOT") => Some(("snapshot", "nothing")),
@@ -189,12 +197,12 @@ impl<'a> Parser<'a> {
         Some((name.to_owned(), Some(value.to_owned())))
     }
 
-    fn name(&mut self) -> SqlResult<String> {
-        if let Token::Name(name) = self.token()? { Ok(name) } else { Err(syntax_error()) }
+    fn parse_identifier(&mut self) -> SqlResult<String> {
+        if let Token::Name(name) = self.next_token()? { Ok(name) } else { Err(syntax_error()) }
     }
 
     fn expect(&mut self, expected: &Token) -> SqlResult<()> {
-        if self.token()? == *expected { Ok(()) } else { Err(syntax_error()) }
+        if self.next_token()? == *expected { Ok(()) } else { Err(syntax_error()) }
     }
 
     /// Consumes the next token if it is `expected`.
@@ -205,19 +213,19 @@ impl<'a> Parser<'a> {
     /// Consumes the next token if `convert` takes it.
     fn accept_with<T>(&mut self, convert: impl FnOnce(Token) -> Option<T>) -> Option<T> {
         let mut ahead = *self;
-        let converted = convert(ahead.token().ok()?)?;
+        let converted = convert(ahead.next_token().ok()?)?;
         *self = ahead;
         Some(converted)
     }
 
-    fn token(&mut self) -> SqlResult<Token> {
-        self.rest = self.rest.trim_ascii_start();
+    fn next_token(&mut self) -> SqlResult<Token> {
+        self.remaining_text = self.remaining_text.trim_ascii_start();
         if let Some(position) = self.parse_lsn()? {
             return Ok(Token::Position(position));
         }
 
         let begins_word = |letter: char| letter.is_ascii_alphabetic() || letter == '_' || !letter.is_ascii();
-        Ok(match self.rest.chars().next() {
+        Ok(match self.remaining_text.chars().next() {
             None => Token::End,
             Some('\'') => Token::Text(self.parse_quoted('\'')?),
             Some('"') => Token::Name(truncate_identifier(&self.parse_quoted('"')?).to_owned()),
@@ -230,7 +238,7 @@ impl<'a> Parser<'a> {
                 }
             }
             Some(symbol) => {
-                self.rest = &self.rest[symbol.len_utf8()..];
+                self.remaining_text = &self.remaining_text[symbol.len_utf8()..];
                 Token::Symbol(symbol)
             }
         })
@@ -240,8 +248,8 @@ impl<'a> Parser<'a> {
     fn parse_lsn(&mut self) -> SqlResult<Option<Lsn>> {
         let mut ahead = *self;
         let high = ahead.take_while(|letter| letter.is_ascii_hexdigit());
-        let Some(rest) = ahead.rest.strip_prefix('/') else { return Ok(None) };
-        ahead.rest = rest;
+        let Some(rest) = ahead.remaining_text.strip_prefix('/') else { return Ok(None) };
+        ahead.remaining_text = rest;
         let low = ahead.take_while(|letter| letter.is_ascii_hexdigit());
         if high.is_empty() || low.is_empty() {
             return Ok(None);
@@ -259,9 +267,9 @@ impl<'a> Parser<'a> {
         let mut text = String::new();
         loop {
             let unterminated = || SqlError::syntax("unterminated quoted string");
-            let (part, rest) = self.rest[1..].split_once(quote).ok_or_else(unterminated)?;
+            let (part, rest) = self.remaining_text[1..].split_once(quote).ok_or_else(unterminated)?;
             text.push_str(part);
-            self.rest = rest;
+            self.remaining_text = rest;
             if !rest.starts_with(quote) {
                 return Ok(text);
             }
@@ -270,9 +278,9 @@ impl<'a> Parser<'a> {
     }
 
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|letter: char| !belongs(letter)).unwrap_or(self.rest.len());
-        let (prefix, rest) = self.rest.split_at(end);
-        self.rest = rest;
+        let end = self.remaining_text.find(|letter: char| !belongs(letter)).unwrap_or(self.remaining_text.len());
+        let (prefix, rest) = self.remaining_text.split_at(end);
+        self.remaining_text = rest;
         prefix
     }
 }
@@ -282,7 +290,7 @@ fn truncate_identifier(name: &str) -> &str {
 }
 
 /// Checks the options of a new logical slot, and returns what to do with its snapshot.
-fn snapshot_action(options: &[CommandOption]) -> SqlResult<SnapshotAction> {
+fn parse_snapshot_action(options: &[CommandOption]) -> SqlResult<SnapshotAction> {
     let mut action = SnapshotAction::Export;
     for (at, (name, value)) in options.iter().enumerate() {
         if name == "reserve_wal" || options[..at].iter().any(|(earlier, _)| earlier == name) {

@@ -15,7 +15,7 @@ use table::write::Isolation;
 
 use self::grammar::{CreateSlotArgs, ReplicationCommand, SnapshotAction};
 use super::{
-    control_data::{self, TIMELINE},
+    control_data::{self, TIMELINE_ID},
     decoding::new_decoder,
     sender::WalSender,
     slots,
@@ -59,7 +59,7 @@ impl Session {
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
             self.deadline = None;
             self.transaction.message_us = None;
-            self.log().log_replication(text);
+            self.log().log_replication_command(text);
 
             let command = command?;
             self.transaction.check_not_failed()?;
@@ -97,7 +97,7 @@ async fn identify_system(view: &SessionView<'_>) -> SqlResult<CommandOutput> {
         &view.settings.format,
         vec![
             ("systemid", PgType::Text, Datum::text(control_data::system_identifier(view.gateway).to_string())),
-            ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
+            ("timeline", PgType::Int4, Datum::Int4(TIMELINE_ID)),
             ("xlogpos", PgType::Text, Datum::text(position.to_string())),
             ("dbname", PgType::Text, Datum::text(view.backend.database.name.clone())),
         ],
@@ -112,7 +112,7 @@ async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: Creat
         SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(access.gateway, access.backend, ts)),
         SnapshotAction::Use => {
             let txn = access.gateway.client().begin_with_snapshot(ts).await?;
-            access.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
+            access.attach_kv_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
             access.backend.set_slot_snapshot();
             Datum::Null
         }

@@ -31,13 +31,13 @@ pub use self::protocol::StreamMessage;
 /// How often a sender without other events checks its timers and its slot.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two reads of the change feed. Each read sends a request to every store.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
+const MIN_FEED_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
 const POLL_INTERVAL_TO_READ_TIME_RATIO: u32 = 10;
 /// The longest interval while there are changes.
-const POLL_INTERVAL_BUSY: Duration = Duration::from_millis(100);
+const MAX_BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time to which the interval grows while there are no changes.
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+const MAX_IDLE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of batches by which the decoder may be ahead of the connection.
 const MAX_QUEUED_BATCHES: usize = 2;
 
@@ -50,16 +50,16 @@ struct DecodedBatch {
 /// The server's side of a running START_REPLICATION. It holds the slot until it is finished or dropped.
 pub struct WalSender {
     state: StreamState,
-    /// Locked while `confirm_task` runs.
+    /// Locked while `slot_confirm_task` runs.
     slot: Arc<Mutex<SlotGuard>>,
     /// The running write of the slot's confirmed position.
-    confirm_task: Fuse<BoxFuture<'static, SqlResult<()>>>,
-    /// Runs the decoder, which fills `batches`. Dropping it ends the decoder's thread.
+    slot_confirm_task: Fuse<BoxFuture<'static, SqlResult<()>>>,
+    /// Runs the decoder, which fills `decoded_batches`. Dropping it ends the decoder's thread.
     decoder_task: Fuse<BoxFuture<'static, ()>>,
-    batches: mpsc::Receiver<SqlResult<DecodedBatch>>,
+    decoded_batches: mpsc::Receiver<SqlResult<DecodedBatch>>,
     /// The numbers of transactions and bytes that have been sent, and are not yet part of the slot's statistics.
-    pending_stats: (u64, u64),
-    tick: BoxFuture<'static, ()>,
+    unreported_txns_and_bytes: (u64, u64),
+    tick_timer: BoxFuture<'static, ()>,
     clock: Arc<dyn Clock>,
     cancel: CancelToken,
     gateway: Arc<Gateway>,
@@ -83,11 +83,11 @@ impl WalSender {
         WalSender {
             state: StreamState::new(slot.confirmed_lsn(), end_position, timeout, clock.now()),
             slot: Arc::new(Mutex::new(slot)),
-            confirm_task: Fuse::terminated(),
+            slot_confirm_task: Fuse::terminated(),
             decoder_task: decoding.boxed().fuse(),
-            batches,
-            pending_stats: (0, 0),
-            tick: clock.sleep(TICK_INTERVAL),
+            decoded_batches: batches,
+            unreported_txns_and_bytes: (0, 0),
+            tick_timer: clock.sleep(TICK_INTERVAL),
             clock,
             cancel: view.backend.cancel.clone(),
             gateway: Arc::clone(view.gateway),
@@ -116,10 +116,10 @@ impl WalSender {
             tokio::select! {
                 biased;
                 error = self.cancel.cancelled() => return Err(error),
-                confirmed = &mut self.confirm_task => confirmed?,
+                confirmed = &mut self.slot_confirm_task => confirmed?,
                 () = &mut self.decoder_task => {}
-                Some(batch) = self.batches.recv(), if has_room => return Ok(self.messages_of(batch?)),
-                () = &mut self.tick => self.tick = self.clock.sleep(TICK_INTERVAL),
+                Some(batch) = self.decoded_batches.recv(), if has_room => return Ok(self.batch_to_messages(batch?)),
+                () = &mut self.tick_timer => self.tick_timer = self.clock.sleep(TICK_INTERVAL),
             }
         }
     }
@@ -141,7 +141,14 @@ impl WalSender {
     pub async fn finish(self) -> SqlResult<()> {
         self.gateway.check_connected()?;
 
-        let WalSender { state, slot, confirm_task, decoder_task, pending_stats: (transactions, bytes), .. } = self;
+        let WalSender {
+            state,
+            slot,
+            slot_confirm_task: confirm_task,
+            decoder_task,
+            unreported_txns_and_bytes: (transactions, bytes),
+            ..
+        } = self;
         drop(decoder_task);
         // A running write holds the slot's mutex, and makes progress only if it is polled.
         if !confirm_task.is_terminated() {
@@ -149,20 +156,20 @@ impl WalSender {
         }
 
         let mut slot = slot.lock().await;
-        slot.count_decoded(transactions, bytes);
+        slot.add_decoding_stats(transactions, bytes);
         if state.progress.flushed > slot.confirmed_lsn() {
-            slot.confirm(state.progress.flushed).await?;
+            slot.confirm_flushed_lsn(state.progress.flushed).await?;
         }
         Ok(())
     }
 
     /// Turns a batch of the decoder into messages for the client, and counts its transactions and bytes.
-    fn messages_of(&mut self, batch: DecodedBatch) -> Vec<StreamMessage> {
+    fn batch_to_messages(&mut self, batch: DecodedBatch) -> Vec<StreamMessage> {
         self.state.progress.is_streaming |= batch.is_caught_up;
         for output in &batch.outputs {
             if let Output::Message { data, ends_transaction, .. } = output {
                 // Count for the slot's statistics.
-                let (transactions, bytes) = &mut self.pending_stats;
+                let (transactions, bytes) = &mut self.unreported_txns_and_bytes;
                 *transactions += u64::from(*ends_transaction);
                 *bytes += data.len() as u64;
             }
@@ -175,14 +182,14 @@ impl WalSender {
     fn update_slot(&mut self) -> SqlResult<()> {
         let Ok(mut slot) = Arc::clone(&self.slot).try_lock_owned() else { return Ok(()) };
         slot.check_readable()?;
-        slot.report(self.state.progress);
+        slot.report_progress(self.state.progress);
 
-        if let (transactions, bytes @ 1..) = std::mem::take(&mut self.pending_stats) {
-            slot.count_decoded(transactions, bytes);
+        if let (transactions, bytes @ 1..) = std::mem::take(&mut self.unreported_txns_and_bytes) {
+            slot.add_decoding_stats(transactions, bytes);
         }
 
         if let Some(flushed) = self.state.confirmation(self.clock.now()) {
-            self.confirm_task = async move { slot.confirm(flushed).await }.boxed().fuse();
+            self.slot_confirm_task = async move { slot.confirm_flushed_lsn(flushed).await }.boxed().fuse();
         }
         Ok(())
     }
@@ -196,7 +203,7 @@ async fn run_decoder(
 ) -> SqlResult<()> {
     // The decoder computes, sorts and reads files, which must not delay the node's other tasks.
     thread::enter().await?;
-    let mut interval = POLL_INTERVAL_MIN;
+    let mut interval = MIN_FEED_POLL_INTERVAL;
     let mut last_poll = clock.now();
     let mut has_changes = false;
     loop {
@@ -212,9 +219,9 @@ async fn run_decoder(
             // idle.
             let read_time = clock.now().since(last_poll);
             interval = if has_changes {
-                (POLL_INTERVAL_TO_READ_TIME_RATIO * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY)
+                (POLL_INTERVAL_TO_READ_TIME_RATIO * read_time).clamp(MIN_FEED_POLL_INTERVAL, MAX_BUSY_POLL_INTERVAL)
             } else {
-                POLL_INTERVAL_MAX.min(2 * interval)
+                MAX_IDLE_POLL_INTERVAL.min(2 * interval)
             };
             clock.sleep((last_poll + interval).since(clock.now())).await;
             last_poll = clock.now();

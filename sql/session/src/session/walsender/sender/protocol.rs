@@ -67,16 +67,16 @@ impl StreamMessage {
 #[derive(Debug)]
 pub(super) struct StreamState {
     /// `wal_sender_timeout`.
-    timeout: Option<Duration>,
+    wal_sender_timeout: Option<Duration>,
     /// The data for `pg_stat_replication`. All transactions before its position `sent` have been sent.
     pub progress: SenderProgress,
     /// The highest position that the client can know: from before the stream, or from one of its messages.
     highest_client_known_lsn: Lsn,
     /// The slot's confirmed position, and when the stream last began to write it.
-    last_confirm: (Lsn, Option<Instant>),
+    last_slot_confirm: (Lsn, Option<Instant>),
     /// The position and time of the last keepalive.
     last_keepalive: (Lsn, Instant),
-    last_reply: Instant,
+    last_reply_at: Instant,
     /// Whether the client has been asked for a reply since its last one.
     is_reply_requested: bool,
     /// Whether the client waits for a keepalive.
@@ -87,12 +87,12 @@ impl StreamState {
     /// Begins a stream from a slot that is at `confirmed`, while the database is at `end_position`.
     pub fn new(confirmed: Lsn, end_position: Lsn, timeout: Option<Duration>, now: Instant) -> Self {
         StreamState {
-            timeout,
+            wal_sender_timeout: timeout,
             progress: SenderProgress { sent: confirmed, ..SenderProgress::default() },
             highest_client_known_lsn: end_position,
-            last_confirm: (confirmed, None),
+            last_slot_confirm: (confirmed, None),
             last_keepalive: (confirmed, now),
-            last_reply: now,
+            last_reply_at: now,
             is_reply_requested: false,
             is_keepalive_requested: true,
         }
@@ -122,7 +122,7 @@ impl StreamState {
         let (announced, announced_at) = self.last_keepalive;
         let pause = if position > announced { MIN_KEEPALIVE_INTERVAL } else { MAX_KEEPALIVE_INTERVAL };
         // After half of the timeout without feedback, the client is asked once for a reply.
-        let is_late = self.timeout.is_some_and(|timeout| now.since(self.last_reply) >= timeout / 2);
+        let is_late = self.wal_sender_timeout.is_some_and(|timeout| now.since(self.last_reply_at) >= timeout / 2);
         let wants_reply = is_late && !self.is_reply_requested;
         if !(wants_reply || self.is_keepalive_requested || now.since(announced_at) >= pause) {
             return None;
@@ -161,14 +161,14 @@ impl StreamState {
             kind => return Err(violation(format!("unexpected message type \"{}\"", kind.escape_ascii())).fatal()),
         }
 
-        self.last_reply = now;
+        self.last_reply_at = now;
         self.is_reply_requested = false;
         Ok(())
     }
 
     /// Fails with a fatal 08006 if the client has been silent for `wal_sender_timeout`.
     pub fn check_timeout(&self, now: Instant) -> SqlResult<()> {
-        if self.timeout.is_none_or(|timeout| now.since(self.last_reply) < timeout) {
+        if self.wal_sender_timeout.is_none_or(|timeout| now.since(self.last_reply_at) < timeout) {
             return Ok(());
         }
 
@@ -179,7 +179,7 @@ impl StreamState {
 
     /// Returns the position to write to the slot if a write is due, and records it as written.
     pub fn confirmation(&mut self, now: Instant) -> Option<Lsn> {
-        let (confirmed, confirmed_at) = self.last_confirm;
+        let (confirmed, confirmed_at) = self.last_slot_confirm;
         let flushed = self.progress.flushed;
         // Each write is a commit, so writes are paced, and more so while no sent transaction awaits its confirmation.
         let pause = if confirmed < self.progress.last_transaction_end {
@@ -191,7 +191,7 @@ impl StreamState {
             return None;
         }
 
-        self.last_confirm = (flushed, Some(now));
+        self.last_slot_confirm = (flushed, Some(now));
         Some(flushed)
     }
 }

@@ -22,14 +22,14 @@ fn lsn_value(position: Lsn) -> Value {
     Value::Int8(position.0.cast_signed())
 }
 
-/// Returns whether [`SlotAccess::slot_function`] implements the function `name`.
+/// Returns whether [`SlotAccess::eval_scalar_function`] implements the function `name`.
 pub(crate) fn is_slot_function(name: &str) -> bool {
     matches!(name, "pg_drop_replication_slot" | "pg_stat_reset_replication_slot") || name.starts_with("pg_current_wal_")
 }
 
 impl SlotAccess {
     /// Runs a function that returns one value. `pg_current_wal_lsn` and its kin lie after all finished commits.
-    pub(crate) async fn slot_function(&self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn eval_scalar_function(&self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = if let Some(Datum::Text(name)) = arguments.first() { Some(name.as_str()) } else { None };
         match function {
             "pg_drop_replication_slot" => self.drop_slot(name.unwrap_or_default(), false).await?,
@@ -43,7 +43,7 @@ impl SlotAccess {
     }
 
     /// Runs one of [`pg::SLOT_FUNCTIONS`]. One that shows a system view returns the rows of that view.
-    pub(crate) async fn slot_records(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+    pub(crate) async fn eval_record_function(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         let text = |at: usize| arguments.get(at).and_then(Value::as_str);
         let flag = |at: usize| arguments.get(at).map(|value| *value == Value::Bool(true));
         let name = text(0).unwrap_or_default();
@@ -70,8 +70,8 @@ impl SlotAccess {
                 let target = arguments.get(1).and_then(Value::as_i64).unwrap_or(0);
                 (name, self.advance_slot(name, Lsn(target.cast_unsigned())).await?)
             }
-            "pg_get_replication_slots" => return self.view_rows(View::ReplicationSlots).await,
-            "pg_stat_get_wal_senders" => return self.view_rows(View::Senders).await,
+            "pg_get_replication_slots" => return self.system_view_rows(View::ReplicationSlots).await,
+            "pg_stat_get_wal_senders" => return self.system_view_rows(View::Senders).await,
             _ => return self.slot_statistics(name).await,
         };
         Ok(vec![vec![Value::text(name), lsn_value(position)]])
@@ -80,7 +80,7 @@ impl SlotAccess {
     /// Implements `pg_stat_reset_replication_slot`, which resets all slots without a name. Fails with 22023 for an
     /// unknown slot.
     async fn reset_slot_statistics(&self, name: Option<&str>) -> SqlResult<()> {
-        if !self.snapshot.is_superuser() {
+        if !self.catalog_snapshot.is_superuser() {
             return Err(denied("permission denied for function pg_stat_reset_replication_slot"));
         }
 
@@ -103,8 +103,8 @@ impl SlotAccess {
         Ok(())
     }
 
-    async fn view_rows(&self, view: View) -> SqlResult<Rows> {
-        let catalog = &self.snapshot;
+    async fn system_view_rows(&self, view: View) -> SqlResult<Rows> {
+        let catalog = &self.catalog_snapshot;
         Ok(cluster::fetch(view, self.gateway.client(), catalog).await?.into_rows())
     }
 
@@ -147,7 +147,7 @@ impl SlotAccess {
             return Err(slot_state_error(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
         }
 
-        guard.confirm(target).await?;
+        guard.confirm_flushed_lsn(target).await?;
         Ok(guard.confirmed_lsn())
     }
 }

@@ -71,9 +71,9 @@ struct AcquiredSlotState {
     /// Why the slot can no longer be read.
     failure: Option<SqlError>,
     /// The transactions and bytes that the record does not count yet.
-    pending_stats: (u64, u64),
+    unstored_txns_and_bytes: (u64, u64),
     /// What the reader has asked for.
-    selection: Option<ChangeSelection>,
+    requested_changes: Option<ChangeSelection>,
 }
 
 impl SlotGuard {
@@ -85,8 +85,8 @@ impl SlotGuard {
             confirmed_lsn: slot.start(),
             verified_at: config.clock.now(),
             failure: None,
-            pending_stats: (0, 0),
-            selection: None,
+            unstored_txns_and_bytes: (0, 0),
+            requested_changes: None,
         });
         let acquisition = Arc::new(AcquiredSlot { config, catalog, backend, slot, state });
 
@@ -106,18 +106,18 @@ impl SlotGuard {
     pub(crate) fn begin_read(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
         let selection = ChangeSelection::from(options);
         self.acquired_slot.slot.check_selection(start, &selection)?;
-        self.acquired_slot.state.lock().selection = Some(selection);
+        self.acquired_slot.state.lock().requested_changes = Some(selection);
         Ok(start.max(self.confirmed_lsn()))
     }
 
     /// Moves the slot durably to `flushed`, but neither backwards nor beyond the present. Each move is a commit, so the
     /// caller limits their rate. Fails like [`SlotGuard::check_readable`].
-    pub(crate) async fn confirm(&mut self, flushed: Lsn) -> SqlResult<()> {
-        self.acquired_slot.verify_and_store(flushed).await
+    pub(crate) async fn confirm_flushed_lsn(&mut self, flushed: Lsn) -> SqlResult<()> {
+        self.acquired_slot.verify_and_store_progress(flushed).await
     }
 
     /// Shows the progress of the slot's stream to other sessions.
-    pub(crate) fn report(&self, progress: SenderProgress) {
+    pub(crate) fn report_progress(&self, progress: SenderProgress) {
         self.acquired_slot.backend.set_sender(SenderStatus {
             sent: progress.sent.0,
             written: progress.written.0,
@@ -130,13 +130,13 @@ impl SlotGuard {
     }
 
     /// Counts decoded transactions and their bytes for `pg_stat_replication_slots`.
-    pub(crate) fn count_decoded(&self, transactions: u64, bytes: u64) {
-        let counts = &mut self.acquired_slot.state.lock().pending_stats;
+    pub(crate) fn add_decoding_stats(&self, transactions: u64, bytes: u64) {
+        let counts = &mut self.acquired_slot.state.lock().unstored_txns_and_bytes;
         *counts = (counts.0 + transactions, counts.1 + bytes);
     }
 
-    /// Fails if what was just read from the slot must not be sent: with 55000 if the slot is invalid, with 55006 or 42704
-    /// if it was taken over, and with 57P03 if its record has been out of reach for too long.
+    /// Fails if what was just read from the slot must not be sent: with 55000 if the slot is invalid, with 55006 or
+    /// 42704 if it was taken over, and with 57P03 if its record has been out of reach for too long.
     pub(crate) fn check_readable(&self) -> SqlResult<()> {
         let state = self.acquired_slot.state.lock();
         if let Some(failure) = &state.failure {
@@ -152,7 +152,7 @@ impl SlotGuard {
 impl Drop for SlotGuard {
     fn drop(&mut self) {
         let AcquiredSlot { config, slot, state, .. } = &*self.acquired_slot;
-        let (transactions, bytes) = std::mem::take(&mut state.lock().pending_stats);
+        let (transactions, bytes) = std::mem::take(&mut state.lock().unstored_txns_and_bytes);
         if transactions == 0 && bytes == 0 {
             return;
         }
@@ -175,7 +175,7 @@ async fn verify_slot_periodically(acquisition: Weak<AcquiredSlot>, clock: Arc<dy
     loop {
         clock.sleep(SLOT_CHECK_INTERVAL).await;
         let Some(acquisition) = acquisition.upgrade() else { return };
-        if let Err(error) = acquisition.verify_and_store(Lsn(0)).await {
+        if let Err(error) = acquisition.verify_and_store_progress(Lsn(0)).await {
             tracing::debug!(slot = acquisition.slot.name, %error, "a replication slot was not verified");
         }
     }
@@ -183,7 +183,7 @@ async fn verify_slot_periodically(acquisition: Weak<AcquiredSlot>, clock: Arc<dy
 
 impl AcquiredSlot {
     /// Verifies the slot's record, and writes the position `flushed` and the counts to it.
-    async fn verify_and_store(&self, flushed: Lsn) -> SqlResult<()> {
+    async fn verify_and_store_progress(&self, flushed: Lsn) -> SqlResult<()> {
         let name = self.slot.name.as_str();
         let holder = self.slot.holder;
         // The record counts as verified from the start of the request, since it may change before the reply arrives.
@@ -191,8 +191,8 @@ impl AcquiredSlot {
         let catalog = self.catalog.current();
         let limits = slots::limits(&self.config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
-        let (transactions, bytes) = std::mem::take(&mut self.state.lock().pending_stats);
-        let selection = self.state.lock().selection.clone();
+        let (transactions, bytes) = std::mem::take(&mut self.state.lock().unstored_txns_and_bytes);
+        let selection = self.state.lock().requested_changes.clone();
 
         let change = move |slot: &mut Slot, now: Timestamp| {
             // Leave a slot alone if another session has taken it over, or if it has been invalidated.

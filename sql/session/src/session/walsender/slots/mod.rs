@@ -71,8 +71,8 @@ pub(crate) struct SlotAccess {
     backend: Arc<Backend>,
     catalog: Arc<LeasedCatalog>,
     /// The catalog as the session sees it, with its user.
-    snapshot: Arc<CatalogSnapshot>,
-    guard: StatementGuard,
+    catalog_snapshot: Arc<CatalogSnapshot>,
+    statement_guard: StatementGuard,
     lock_request: TableLockRequest,
     /// The session's KV transaction, if it has begun.
     txn: Option<Txn>,
@@ -88,16 +88,16 @@ impl TransactionAccess<'_> {
             gateway: Arc::clone(self.gateway),
             backend: Arc::clone(self.backend),
             catalog: Arc::clone(self.catalog),
-            snapshot: self.snapshot(),
-            guard: self.guard(),
-            lock_request: self.settings.lock_request("creating a replication slot"),
+            catalog_snapshot: self.snapshot(),
+            statement_guard: self.guard(),
+            lock_request: self.settings.table_lock_request("creating a replication slot"),
         }
     }
 }
 
 impl SlotAccess {
-    /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the snapshot
-    /// that sees exactly the commits before that point. First waits for the current writers in the database.
+    /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the
+    /// snapshot that sees exactly the commits before that point. First waits for the current writers in the database.
     ///
     /// Fails with 42501 without the privilege, 42602 for a bad name, 42710 if the name is taken, 53400 if there are too
     /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
@@ -108,7 +108,9 @@ impl SlotAccess {
         // must be in the snapshot.
         let database = self.backend.database.id;
         let waiter = (self.backend.pid, self.txn.as_ref());
-        self.guard.run(Box::pin(self.gateway.writers_of_database_ended(database, waiter, &self.lock_request))).await?;
+        self.statement_guard
+            .run(Box::pin(self.gateway.writers_of_database_ended(database, waiter, &self.lock_request)))
+            .await?;
 
         let snapshot = closed_timestamp(&self.gateway).await?;
         self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
@@ -119,7 +121,7 @@ impl SlotAccess {
     /// unless `wait` is set.
     pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> SqlResult<()> {
         // The claim marks the slot as in use by this session until the function returns.
-        let (slot, _claim) = self.become_holder(name, wait).await?;
+        let (slot, _claim) = self.claim_slot(name, wait).await?;
         if !slots::remove(self.gateway.client(), &slot).await? {
             return Err(SqlError::serialization("Another session has taken the replication slot over."));
         }
@@ -127,10 +129,10 @@ impl SlotAccess {
         Ok(())
     }
 
-    /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it, and
-    /// 55000 if it is invalid or belongs to another database.
+    /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it,
+    /// and 55000 if it is invalid or belongs to another database.
     pub(crate) async fn acquire_slot(&self, name: &str) -> SqlResult<SlotGuard> {
-        let (slot, claim) = self.become_holder(name, false).await?;
+        let (slot, claim) = self.claim_slot(name, false).await?;
         if slot.database != self.backend.database.id {
             return Err(slot_state_error(format!("replication slot \"{name}\" was not created in this database")));
         }
@@ -151,7 +153,7 @@ impl SlotAccess {
     }
 
     fn check_slot_privilege(&self) -> SqlResult<()> {
-        let catalog = &self.snapshot;
+        let catalog = &self.catalog_snapshot;
         match catalog.roles().by_oid(catalog.user()) {
             Some(role) if role.superuser || role.replication => Ok(()),
             _ => Err(denied("permission denied to use replication slots")
@@ -206,7 +208,7 @@ impl SlotAccess {
     }
 
     /// Makes this session the holder of a slot, whether that is valid or not. With `wait`, waits until it is free.
-    async fn become_holder(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
+    async fn claim_slot(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
 
