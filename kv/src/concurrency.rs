@@ -52,27 +52,27 @@ pub struct ConcurrencyManager {
     /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
     max_ts: AtomicU64,
     /// Tracks reads of a key's newest version, which have no timestamp to raise `max_ts` to.
-    newest_reads: NewestReadTracker,
+    newest_read_tracker: NewestReadTracker,
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
     locked_key_count: AtomicU64,
-    locks: Mutex<MemoryLockTable>,
+    memory_locks: Mutex<MemoryLockTable>,
     /// For each region, the leadership period for which `max_ts` was last raised to a new timestamp from PD. This is
     /// needed once per period, so that `max_ts` also covers the reads that earlier leaders have served.
-    max_ts_synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
+    max_ts_synced_periods: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 #[derive(Default)]
 struct MemoryLockTable {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
-    last_sequence: u64,
+    last_commit_sequence: u64,
     /// The lowest timestamp that a commit may still demand. Below it, the commit could change rows that a serializable
     /// 1PC has already validated as unchanged, or that the change feed has already read.
     min_exact_commit_ts: Timestamp,
 }
 
-/// The value of `MemoryLock::sequence` for a write that has not chosen its commit timestamp yet.
-const NO_SEQUENCE: u64 = u64::MAX;
+/// The value of `MemoryLock::commit_sequence` for a write that has not chosen its commit timestamp yet.
+const NO_COMMIT_SEQUENCE: u64 = u64::MAX;
 
 /// A period in which a region has had the same leader term and the same key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,21 +87,21 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_SEQUENCE` until then.
-    sequence: u64,
+    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_COMMIT_SEQUENCE` until then.
+    commit_sequence: u64,
     /// Closes when the write is done, because its sender is dropped.
-    done: watch::Receiver<()>,
+    done_receiver: watch::Receiver<()>,
 }
 
 /// An in-flight write that a read has to wait for.
 pub struct InFlight {
-    done: watch::Receiver<()>,
+    done_receiver: watch::Receiver<()>,
 }
 
 impl InFlight {
     /// Completes when the write has succeeded or failed.
     pub async fn done(mut self) {
-        while self.done.changed().await.is_ok() {}
+        while self.done_receiver.changed().await.is_ok() {}
     }
 }
 
@@ -114,7 +114,7 @@ impl ConcurrencyManager {
     /// Like [`ConcurrencyManager::raise`], for a timestamp that PD need not have issued to the reader. A serializable
     /// transaction may have validated its reads at `ts`, so this also rules out a commit at exactly `ts`.
     pub fn close(&self, ts: Timestamp) {
-        let mut locks = self.locks.lock();
+        let mut locks = self.memory_locks.lock();
         locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(ts.next());
         self.raise(ts);
     }
@@ -131,9 +131,10 @@ impl ConcurrencyManager {
             return None;
         }
 
-        let locks = self.locks.lock();
-        keys.into_iter()
-            .find_map(|key| locks.by_key.get(key).filter(|lock| lock.blocks(read_ts)).map(MemoryLock::in_flight))
+        let locks = self.memory_locks.lock();
+        keys.into_iter().find_map(|key| {
+            locks.by_key.get(key).filter(|lock| lock.blocks_read_at(read_ts)).map(MemoryLock::to_in_flight_write)
+        })
     }
 
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, and that the read must wait for.
@@ -144,22 +145,24 @@ impl ConcurrencyManager {
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, ignoring those of transaction
     /// `own_start_ts`.
     pub fn in_flight_beside(&self, own_start_ts: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
-        self.find_in_flight(range, |lock| lock.start_ts != own_start_ts && lock.blocks(read_ts))
+        self.find_in_flight_write(range, |lock| lock.start_ts != own_start_ts && lock.blocks_read_at(read_ts))
     }
 
     /// Returns an in-flight write in `range` that precedes the commit `chosen`. Such a write has chosen its commit
     /// timestamp first, and has chosen an equal or lower one.
     pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
-        self.find_in_flight(range, |lock| lock.sequence < chosen.sequence && lock.commit_ts <= chosen.commit_ts)
+        self.find_in_flight_write(range, |lock| {
+            lock.commit_sequence < chosen.commit_sequence && lock.commit_ts <= chosen.commit_ts
+        })
     }
 
     /// Returns the keys in `range` of the in-flight writes that may commit at or below `read_ts`, or `None` if they
     /// have more than `max_bytes`. Call [`ConcurrencyManager::raise`] first.
     pub fn keys_in_flight(&self, range: &KeyRange, read_ts: Timestamp, mut max_bytes: usize) -> Option<Vec<Bytes>> {
-        let locks = self.locks.lock();
+        let locks = self.memory_locks.lock();
         let mut keys = Vec::new();
         let range_locks = locks.by_key.range::<Bytes, _>(&range.start..).take_while(|(key, _)| range.contains(key));
-        for (key, _) in range_locks.filter(|(_, lock)| lock.blocks(read_ts)) {
+        for (key, _) in range_locks.filter(|(_, lock)| lock.blocks_read_at(read_ts)) {
             max_bytes = max_bytes.checked_sub(key.len())?;
             keys.push(key.clone());
         }
@@ -167,47 +170,52 @@ impl ConcurrencyManager {
     }
 
     /// Returns the first in-flight write in `range` whose in-memory lock passes `is_match`.
-    fn find_in_flight(&self, range: &KeyRange, is_match: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
+    fn find_in_flight_write(&self, range: &KeyRange, is_match: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
         if range.is_empty() || self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
 
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end) };
-        let locks = self.locks.lock();
+        let locks = self.memory_locks.lock();
         let mut range_locks = locks.by_key.range::<Bytes, _>((Bound::Included(&range.start), upper));
-        range_locks.find(|(_, lock)| is_match(lock)).map(|(_, lock)| lock.in_flight())
+        range_locks.find(|(_, lock)| is_match(lock)).map(|(_, lock)| lock.to_in_flight_write())
     }
 
     /// Records a read of the newest version of `key`, so that later writes commit after it. Returns any in-flight write
     /// on the key, which the read must wait for.
     pub fn read_newest(&self, key: &Bytes) -> Option<InFlight> {
-        self.newest_reads.record_read(key);
+        self.newest_read_tracker.record_read(key);
         self.in_flight_on([key], Timestamp::MAX)
     }
 
     /// Returns the tracker of reads that fetch a key's newest version without a timestamp.
-    pub(crate) fn newest_reads(&self) -> &NewestReadTracker {
-        &self.newest_reads
+    pub(crate) fn newest_read_tracker(&self) -> &NewestReadTracker {
+        &self.newest_read_tracker
     }
 
     /// Locks `keys` in memory for a 1PC or async commit, so that reads wait for the write. The caller must hold their
     /// latches. Dropping the result removes the locks.
     pub fn publish(self: &Arc<Self>, keys: Vec<Bytes>, start_ts: Timestamp) -> MemoryLockGuard {
-        let mut locks = self.locks.lock();
+        let mut locks = self.memory_locks.lock();
         let (sender, done) = watch::channel(());
         for key in &keys {
-            let lock = MemoryLock { start_ts, commit_ts: Timestamp::ZERO, sequence: NO_SEQUENCE, done: done.clone() };
+            let lock = MemoryLock {
+                start_ts,
+                commit_ts: Timestamp::ZERO,
+                commit_sequence: NO_COMMIT_SEQUENCE,
+                done_receiver: done.clone(),
+            };
             let previous_lock = locks.by_key.insert(key.clone(), lock);
             assert!(previous_lock.is_none(), "two writes in flight on one key: latches do not hold");
         }
         self.locked_key_count.fetch_add(keys.len() as u64, Ordering::SeqCst);
-        MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
+        MemoryLockGuard { concurrency: self.clone(), keys, _done_sender: sender }
     }
 
     /// Returns whether `sync` was called for this leadership period of the region. If so, `max_ts` also covers the
     /// reads that earlier leaders have served.
     pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
-        self.max_ts_synced.lock().get(&region) == Some(&leadership)
+        self.max_ts_synced_periods.lock().get(&region) == Some(&leadership)
     }
 
     /// Raises `max_ts` to the timestamp `fresh`, so that it covers the reads that the region's earlier leaders have
@@ -215,8 +223,8 @@ impl ConcurrencyManager {
     pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
         // Reads without a timestamp are numbered per process. The first sync provides that process's unique id.
-        self.newest_reads.init_process_id(fresh);
-        let mut synced = self.max_ts_synced.lock();
+        self.newest_read_tracker.init_process_id(fresh);
+        let mut synced = self.max_ts_synced_periods.lock();
         // A late call for an older period must not undo a newer one.
         let synced_state = synced.entry(region).or_default();
         *synced_state = (*synced_state).max(leadership);
@@ -224,12 +232,12 @@ impl ConcurrencyManager {
 }
 
 impl MemoryLock {
-    fn blocks(&self, read_ts: Timestamp) -> bool {
+    fn blocks_read_at(&self, read_ts: Timestamp) -> bool {
         self.commit_ts <= read_ts && self.start_ts <= read_ts
     }
 
-    fn in_flight(&self) -> InFlight {
-        InFlight { done: self.done.clone() }
+    fn to_in_flight_write(&self) -> InFlight {
+        InFlight { done_receiver: self.done_receiver.clone() }
     }
 }
 
@@ -238,14 +246,14 @@ impl MemoryLock {
 pub struct ChosenCommitTs {
     /// The timestamp at which the write commits.
     pub commit_ts: Timestamp,
-    sequence: u64,
+    commit_sequence: u64,
 }
 
 /// The in-memory locks of an in-flight write. Until the guard is dropped, reads that might see the write wait for it.
 pub struct MemoryLockGuard {
     concurrency: Arc<ConcurrencyManager>,
     keys: Vec<Bytes>,
-    _done: watch::Sender<()>,
+    _done_sender: watch::Sender<()>,
 }
 
 impl MemoryLockGuard {
@@ -253,13 +261,13 @@ impl MemoryLockGuard {
     /// count `newest_reads` (`newest.rs`). Reads that start after this call are no concern, because they wait for the
     /// write.
     pub fn was_read_since(&self, newest_reads: Option<wire::NewestReads>) -> bool {
-        self.concurrency.newest_reads.was_any_read_since(newest_reads, &self.keys)
+        self.concurrency.newest_read_tracker.was_any_read_since(newest_reads, &self.keys)
     }
 
     /// Chooses a commit timestamp above `floor` and above every read on this store (`max_ts`). Reads below that
     /// timestamp no longer wait for the write.
     pub fn choose_commit_ts(&self, floor: Timestamp) -> Timestamp {
-        let mut locks = self.concurrency.locks.lock();
+        let mut locks = self.concurrency.memory_locks.lock();
         let commit_ts = self.concurrency.max_ts().max(floor).next();
         self.publish_commit_ts(&mut locks, commit_ts);
         commit_ts
@@ -268,7 +276,7 @@ impl MemoryLockGuard {
     /// Chooses the commit timestamp of a 1PC that validates serializable reads. Also keeps later commits from choosing
     /// a lower timestamp, which would invalidate those reads. `floor` must have been issued by PD.
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
-        let mut locks = self.concurrency.locks.lock();
+        let mut locks = self.concurrency.memory_locks.lock();
         let read_ts = self.concurrency.max_ts().max(floor);
         // Raise `max_ts` only to `commit_ts` - 1. If it were raised to `commit_ts`, each commit would increment it, and
         // it could run ahead of PD.
@@ -276,13 +284,13 @@ impl MemoryLockGuard {
 
         let commit_ts = read_ts.next();
         locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(commit_ts);
-        ChosenCommitTs { commit_ts, sequence: self.publish_commit_ts(&mut locks, commit_ts) }
+        ChosenCommitTs { commit_ts, commit_sequence: self.publish_commit_ts(&mut locks, commit_ts) }
     }
 
     /// Tries to commit at exactly `commit_ts`, at which this transaction has validated its reads. Returns `false` if
     /// the store has already served a read at a later timestamp.
     pub fn take_commit_ts(&self, commit_ts: Timestamp) -> bool {
-        let mut locks = self.concurrency.locks.lock();
+        let mut locks = self.concurrency.memory_locks.lock();
         if self.concurrency.max_ts().max(locks.min_exact_commit_ts) > commit_ts {
             return false;
         }
@@ -295,13 +303,16 @@ impl MemoryLockGuard {
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
         debug_assert!(commit_ts >= locks.min_exact_commit_ts, "no commit changes what was validated or closed");
 
-        locks.last_sequence += 1;
-        let sequence = locks.last_sequence;
+        locks.last_commit_sequence += 1;
+        let sequence = locks.last_commit_sequence;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
-            debug_assert!(lock.sequence == NO_SEQUENCE, "a commit timestamp that readers may have seen is final");
+            debug_assert!(
+                lock.commit_sequence == NO_COMMIT_SEQUENCE,
+                "a commit timestamp that readers may have seen is final"
+            );
             lock.commit_ts = commit_ts;
-            lock.sequence = sequence;
+            lock.commit_sequence = sequence;
         }
         sequence
     }
@@ -309,7 +320,7 @@ impl MemoryLockGuard {
 
 impl Drop for MemoryLockGuard {
     fn drop(&mut self) {
-        let mut locks = self.concurrency.locks.lock();
+        let mut locks = self.concurrency.memory_locks.lock();
         for key in &self.keys {
             locks.by_key.remove(key);
         }

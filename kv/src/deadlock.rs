@@ -42,8 +42,8 @@ pub const MAX_WAITS: usize = 10_000;
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
     /// Every 100 waits in a report add one [`REPORT_EVERY`] to the pause before the next report.
-    const WAITS_PER_EXTRA_INTERVAL: usize = 100;
-    (REPORT_EVERY * (1 + waits / WAITS_PER_EXTRA_INTERVAL) as u32).min(REPORT_TTL / 2)
+    const WAITS_PER_REPORT_INTERVAL: usize = 100;
+    (REPORT_EVERY * (1 + waits / WAITS_PER_REPORT_INTERVAL) as u32).min(REPORT_TTL / 2)
 }
 
 /// A cycle of waits and its victim.
@@ -67,7 +67,7 @@ impl Deadlock {
 /// The wait-for graph built from all stores' reports.
 #[derive(Debug, Default)]
 pub struct Detector {
-    reports: BTreeMap<u64, WaitReport>,
+    reports_by_store: BTreeMap<u64, WaitReport>,
     /// The number of reports received so far.
     report_count: u64,
 }
@@ -92,9 +92,9 @@ impl Detector {
     pub fn report(&mut self, store: u64, waits: Vec<WaitEdge>, now: Instant) -> Vec<Deadlock> {
         self.report_count += 1;
         let count = self.report_count;
-        let previous_waits = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
+        let previous_waits = self.reports_by_store.remove(&store).map(|report| report.waits).unwrap_or_default();
         // A store that has stopped reporting is presumed down, so its waits no longer count.
-        self.reports.retain(|_, report| now.since(report.received_at) < REPORT_TTL);
+        self.reports_by_store.retain(|_, report| now.since(report.received_at) < REPORT_TTL);
         if waits.is_empty() {
             return Vec::new();
         }
@@ -105,19 +105,19 @@ impl Detector {
             last: count,
         };
         let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), span_of(&wait))).collect();
-        self.reports.insert(store, WaitReport { received_at: now, waits });
-        self.deadlocks(store)
+        self.reports_by_store.insert(store, WaitReport { received_at: now, waits });
+        self.deadlocks_for_store(store)
     }
 
     /// Combines all reports into one wait-for graph, and returns the deadlocks that `store` must resolve.
-    fn deadlocks(&self, store: u64) -> Vec<Deadlock> {
+    fn deadlocks_for_store(&self, store: u64) -> Vec<Deadlock> {
         let mut graph: BTreeMap<Timestamp, Vec<Edge<'_>>> = BTreeMap::new();
-        for (wait, span) in self.reports.values().flat_map(|report| &report.waits) {
+        for (wait, span) in self.reports_by_store.values().flat_map(|report| &report.waits) {
             graph.entry(wait.waiter).or_default().push((wait, *span));
         }
-        remove_acyclic(&mut graph);
+        prune_acyclic_txns(&mut graph);
 
-        let store_waits = &self.reports[&store].waits;
+        let store_waits = &self.reports_by_store[&store].waits;
         let waiters: BTreeSet<Timestamp> = store_waits.keys().map(|wait| wait.waiter).collect();
         // Normally only cycles whose youngest transaction waits at this store matter here. But a cycle with a soft wait
         // (one caused only by queue order) is resolved by the store of that wait. So if this store has a soft wait,
@@ -142,7 +142,7 @@ impl Detector {
 
 /// Prunes transactions that cannot be part of a cycle, by Kahn's algorithm in both edge directions. Without this, a
 /// plain queue of n waiters would make the cycle search quadratic.
-fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
+fn prune_acyclic_txns(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
     for backwards in [true, false] {
         // For each transaction: its number of incoming edges, and the targets of its outgoing edges.
         let mut nodes: BTreeMap<Timestamp, (usize, Vec<Timestamp>)> = BTreeMap::new();
@@ -185,7 +185,7 @@ fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> 
         if next == victim {
             path.push(edge);
             // Reports are from different times, so the cycle is real only if all its waits have existed together.
-            if is_simultaneous(&path)
+            if are_waits_simultaneous(&path)
                 && let Some(deadlock) = cycle_to_deadlock(path.iter().map(|(wait, _)| (*wait).clone()).collect())
             {
                 return Some(deadlock);
@@ -223,7 +223,7 @@ fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
 }
 
 /// Returns whether all waits of the cycle existed at the same time.
-fn is_simultaneous(cycle: &[Edge<'_>]) -> bool {
+fn are_waits_simultaneous(cycle: &[Edge<'_>]) -> bool {
     let completed_in = cycle.iter().map(|(_, span)| span.first).max();
     let confirmed_until = cycle.iter().map(|(_, span)| span.last).min();
     completed_in <= confirmed_until

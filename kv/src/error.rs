@@ -147,9 +147,9 @@ pub(crate) fn abbreviate_key(key: &[u8]) -> String {
 
 /// Formats a key for messages: hexadecimal, truncated to 32 bytes.
 pub(crate) fn hex(key: &[u8]) -> String {
-    const MAX_BYTES: usize = 32;
-    let mut text: String = key.iter().take(MAX_BYTES).map(|b| format!("{b:02x}")).collect();
-    if key.len() > MAX_BYTES {
+    const MAX_SHOWN_KEY_BYTES: usize = 32;
+    let mut text: String = key.iter().take(MAX_SHOWN_KEY_BYTES).map(|b| format!("{b:02x}")).collect();
+    if key.len() > MAX_SHOWN_KEY_BYTES {
         text.push('…');
     }
     text

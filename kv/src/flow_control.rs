@@ -26,7 +26,7 @@ const MIN_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(500);
 /// Two thresholds for a follower's replication lag, in bytes. Writes are delayed above the first. The delay is longest
 /// at the second, which is the most that a region's Raft log retains.
-const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
+const FOLLOWER_LAG_THRESHOLD_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_TRACKED_REGIONS: usize = 1024;
 /// Bulk work is paced for this long after another transaction has committed.
@@ -44,7 +44,7 @@ pub(crate) enum BulkWork {
 impl BulkWork {
     /// Returns the pause after this work on `keys` keys, which took `duration`. The limit for each key keeps a slow
     /// network from starving the work: pauses alone never hold it below 250,000 and 50,000 keys a second.
-    fn pause(self, duration: Duration, keys: usize) -> Duration {
+    fn pause_duration(self, duration: Duration, keys: usize) -> Duration {
         let (factor, max_per_key) = match self {
             BulkWork::Spill => (1, Duration::from_micros(4)),
             BulkWork::Resolve => (3, Duration::from_micros(20)),
@@ -73,7 +73,7 @@ pub(crate) struct FlowControl {
     /// the write, and the write's size in bytes.
     unreplicated_writes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
     /// The store's highest commit timestamp when bulk work last looked, and when that was seen to rise.
-    last_commit: (Timestamp, Option<Instant>),
+    last_observed_commit: (Timestamp, Option<Instant>),
     /// The time at which the latest pause after bulk work ends.
     pause_ends_at: Instant,
 }
@@ -81,17 +81,24 @@ pub(crate) struct FlowControl {
 impl FlowControl {
     /// Returns whether the bulk work of a transaction must be paced. `newest_commit` is the store's highest commit
     /// timestamp. Commits up to `own_ts`, the transaction's start or commit timestamp, do not count.
-    pub(crate) fn is_paced(&mut self, now: Instant, newest_commit: Timestamp, own_ts: Timestamp) -> bool {
+    pub(crate) fn must_pace_bulk_work(&mut self, now: Instant, newest_commit: Timestamp, own_ts: Timestamp) -> bool {
         // A new commit shows that other transactions are active. Pacing lasts for a while after the latest one.
-        if newest_commit > self.last_commit.0.max(own_ts) {
-            self.last_commit = (newest_commit, Some(now));
+        if newest_commit > self.last_observed_commit.0.max(own_ts) {
+            self.last_observed_commit = (newest_commit, Some(now));
         }
-        self.last_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
+        self.last_observed_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
     }
 
     /// Returns how long to pause after paced `work` on `keys` keys, which took `duration`.
-    pub(crate) fn pause_after(&mut self, now: Instant, work: BulkWork, duration: Duration, keys: usize) -> Duration {
-        self.pause_ends_at = (self.pause_ends_at.max(now) + work.pause(duration, keys)).min(now + MAX_WRITE_DELAY);
+    pub(crate) fn pause_after_bulk_work(
+        &mut self,
+        now: Instant,
+        work: BulkWork,
+        duration: Duration,
+        keys: usize,
+    ) -> Duration {
+        self.pause_ends_at =
+            (self.pause_ends_at.max(now) + work.pause_duration(duration, keys)).min(now + MAX_WRITE_DELAY);
         self.pause_ends_at.since(now)
     }
 
@@ -113,7 +120,7 @@ impl FlowControl {
         }
 
         let writes = self.unreplicated_writes.entry(region).or_default();
-        let (low, high) = FOLLOWER_LAG_BYTES;
+        let (low, high) = FOLLOWER_LAG_THRESHOLD_BYTES;
         // Forget the writes that all followers have.
         writes.retain(|(after, _)| *after >= log.replicated);
 
@@ -195,7 +202,8 @@ mod tests {
     fn bulk_work_is_paced_only_while_later_transactions_commit() {
         let mut control = FlowControl::default();
         let at = |ms| Instant(Duration::from_millis(ms));
-        let mut is_paced = |ms, newest_commit| control.is_paced(at(ms), Timestamp(newest_commit), Timestamp(10));
+        let mut is_paced =
+            |ms, newest_commit| control.must_pace_bulk_work(at(ms), Timestamp(newest_commit), Timestamp(10));
         let answers = [(0, 9), (1, 10), (2, 11), (150, 11), (300, 11), (301, 12)].map(|(ms, ts)| is_paced(ms, ts));
         assert_eq!(answers, [false, false, true, true, false, true]);
     }
@@ -205,7 +213,7 @@ mod tests {
         let mut control = FlowControl::default();
         let now = Instant::default();
         let duration = Duration::from_millis(1);
-        let mut pause = |duration, keys| control.pause_after(now, BulkWork::Resolve, duration, keys);
+        let mut pause = |duration, keys| control.pause_after_bulk_work(now, BulkWork::Resolve, duration, keys);
         let first = pause(duration, 1000);
         assert!(first > duration && pause(duration, 1000) == 2 * first);
         assert!(pause(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");

@@ -53,7 +53,7 @@ pub struct GcSweep {
     /// A planted bug for tests: deletes delete markers before the versions that they hide.
     deletes_tombstones_first: bool,
     /// The current user key; empty before the first.
-    key: Vec<u8>,
+    current_key: Vec<u8>,
     /// Whether the sweep has passed the version of the current key that is visible at the safe point. All older
     /// versions are garbage.
     passed_visible_version: bool,
@@ -62,7 +62,7 @@ pub struct GcSweep {
     pending_tombstone: Option<Bytes>,
     /// The commit timestamp of the current key's next newer version, if that is above the safe point.
     newer_commit_ts: Option<Timestamp>,
-    next_garbage: Option<Timestamp>,
+    next_garbage_ts: Option<Timestamp>,
 }
 
 impl GcSweep {
@@ -71,11 +71,11 @@ impl GcSweep {
         GcSweep {
             safe_point,
             deletes_tombstones_first: false,
-            key: Vec::new(),
+            current_key: Vec::new(),
             passed_visible_version: false,
             pending_tombstone: None,
             newer_commit_ts: None,
-            next_garbage: None,
+            next_garbage_ts: None,
         }
     }
 
@@ -89,7 +89,7 @@ impl GcSweep {
     /// Returns the lowest safe point at which a retained version becomes garbage, or `None` if none does without
     /// further writes. Call it after the sweep is done.
     pub fn next_garbage(&self) -> Option<Timestamp> {
-        self.next_garbage
+        self.next_garbage_ts
     }
 
     /// Continues the sweep over the engine keys `from..end`. An empty `end` means unbounded.
@@ -112,7 +112,7 @@ impl GcSweep {
             self.visit_version(cursor.key(), cursor.value(), &mut page.garbage)?;
             is_valid = cursor.next()?;
         }
-        self.end_key(&mut page.garbage);
+        self.finish_current_key(&mut page.garbage);
         Ok(page)
     }
 
@@ -128,10 +128,10 @@ impl GcSweep {
             return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
         };
 
-        if self.key != user_key {
-            self.end_key(garbage);
-            self.key.clear();
-            self.key.extend_from_slice(user_key);
+        if self.current_key != user_key {
+            self.finish_current_key(garbage);
+            self.current_key.clear();
+            self.current_key.extend_from_slice(user_key);
         }
 
         let kind = Version::decode(user_key, record)?.kind;
@@ -173,7 +173,7 @@ impl GcSweep {
     }
 
     /// Finishes the current key. Its delete marker can go now, after the versions that it hides.
-    fn end_key(&mut self, garbage: &mut Vec<(Cf, Bytes)>) {
+    fn finish_current_key(&mut self, garbage: &mut Vec<(Cf, Bytes)>) {
         if let Some(tombstone) = self.pending_tombstone.take() {
             garbage.push((Cf::Data, tombstone));
         }
@@ -182,7 +182,7 @@ impl GcSweep {
     }
 
     fn note_future_garbage(&mut self, ts: Timestamp) {
-        self.next_garbage = Some(self.next_garbage.map_or(ts, |earliest| earliest.min(ts)));
+        self.next_garbage_ts = Some(self.next_garbage_ts.map_or(ts, |earliest| earliest.min(ts)));
     }
 }
 

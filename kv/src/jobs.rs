@@ -42,14 +42,14 @@ pub struct JobScheduler {
     clock: Arc<dyn Clock>,
     /// A mutex that lets one batch run at a time. It contains the pause that is due before the next batch, and the time
     /// at which that pause began.
-    batch_gate: tokio::sync::Mutex<(Duration, Instant)>,
+    batch_mutex: tokio::sync::Mutex<(Duration, Instant)>,
     table: Mutex<JobTable>,
 }
 
 #[derive(Default)]
 struct JobTable {
     last_id: u64,
-    active: BTreeMap<u64, JobStatus>,
+    active_jobs: BTreeMap<u64, JobStatus>,
     finished_jobs: VecDeque<JobStatus>,
 }
 
@@ -62,7 +62,7 @@ pub struct Job {
 impl JobScheduler {
     /// Creates a scheduler without jobs.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(JobScheduler { clock, batch_gate: Default::default(), table: Mutex::default() })
+        Arc::new(JobScheduler { clock, batch_mutex: Default::default(), table: Mutex::default() })
     }
 
     /// Registers a job. `key` is the first key that it works on, or empty. `total` is the amount of work, for example
@@ -72,14 +72,16 @@ impl JobScheduler {
         table.last_id += 1;
         let id = table.last_id;
         let started_us = self.clock.wall_us();
-        table.active.insert(id, JobStatus { id, kind: kind.into(), key, total, started_us, ..JobStatus::default() });
+        table
+            .active_jobs
+            .insert(id, JobStatus { id, kind: kind.into(), key, total, started_us, ..JobStatus::default() });
         Job { scheduler: Arc::clone(self), id }
     }
 
     /// Returns the last 100 ended jobs, followed by the running ones. Their `store_id` is 0.
     pub fn list(&self) -> Vec<JobStatus> {
         let table = self.table.lock();
-        table.finished_jobs.iter().chain(table.active.values()).cloned().collect()
+        table.finished_jobs.iter().chain(table.active_jobs.values()).cloned().collect()
     }
 }
 
@@ -100,16 +102,16 @@ pub(crate) fn supersedes(other: &JobStatus, new_job: &JobStatus, interval: Durat
 impl Job {
     /// Returns the job's status. Its `store_id` is 0.
     pub(crate) fn status(&self) -> JobStatus {
-        self.scheduler.table.lock().active.get(&self.id).cloned().unwrap_or_default()
+        self.scheduler.table.lock().active_jobs.get(&self.id).cloned().unwrap_or_default()
     }
 
     /// Removes a job that has done no work, without an entry in the history.
-    pub(crate) fn withdraw(self) {
-        self.scheduler.table.lock().active.remove(&self.id);
+    pub(crate) fn remove_without_history(self) {
+        self.scheduler.table.lock().active_jobs.remove(&self.id);
     }
 
-    fn update(&self, change: impl FnOnce(&mut JobStatus)) {
-        if let Some(status) = self.scheduler.table.lock().active.get_mut(&self.id) {
+    fn update_status(&self, change: impl FnOnce(&mut JobStatus)) {
+        if let Some(status) = self.scheduler.table.lock().active_jobs.get_mut(&self.id) {
             change(status);
         }
     }
@@ -117,8 +119,8 @@ impl Job {
     /// Runs one batch of the job, some milliseconds of work, after the batches queued before it. Batches must not nest.
     pub async fn batch<T>(&self, work: impl Future<Output = T>) -> T {
         let clock = &self.scheduler.clock;
-        self.update(|status| status.set_state(JobState::Queued));
-        let mut permit = self.scheduler.batch_gate.lock().await;
+        self.update_status(|status| status.set_state(JobState::Queued));
+        let mut permit = self.scheduler.batch_mutex.lock().await;
 
         // Sit out the rest of the pause after the previous batch. One that is too short for a timer is carried over.
         let (due_pause, pause_start) = *permit;
@@ -127,7 +129,7 @@ impl Job {
             clock.sleep(std::mem::take(&mut pause)).await;
         }
 
-        self.update(|status| {
+        self.update_status(|status| {
             status.set_state(JobState::Running);
             status.batches += 1;
         });
@@ -149,12 +151,12 @@ impl Job {
 
     /// Adds `done` to the job's progress. The unit, such as regions or rows, depends on the kind of job.
     pub fn advance(&self, done: u64) {
-        self.update(|status| status.done += done);
+        self.update_status(|status| status.done += done);
     }
 
     /// Like [`Job::advance`], after a batch that has not waited for its turn, because a client waits for the job.
     pub fn count_unpaced_batch(&self, done: u64) {
-        self.update(|status| {
+        self.update_status(|status| {
             status.set_state(JobState::Running);
             status.batches += 1;
             status.done += done;
@@ -162,7 +164,7 @@ impl Job {
     }
 
     fn note_failure(&self, error: &str, state: JobState) {
-        self.update(|status| {
+        self.update_status(|status| {
             status.set_state(state);
             status.failures += 1;
             status.last_error = error.to_owned();
@@ -192,14 +194,14 @@ impl Job {
 
     /// Ends a job that has done all its work.
     pub fn succeed(self) {
-        self.update(|status| status.set_state(JobState::Succeeded));
+        self.update_status(|status| status.set_state(JobState::Succeeded));
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
         let mut table = self.scheduler.table.lock();
-        let Some(mut status) = table.active.remove(&self.id) else { return };
+        let Some(mut status) = table.active_jobs.remove(&self.id) else { return };
 
         if status.state() != JobState::Succeeded {
             status.set_state(JobState::Failed);
@@ -304,7 +306,7 @@ mod tests {
         }
         assert!(start().end(Err::<(), _>("no quorum")).is_err());
         drop(start());
-        start().withdraw();
+        start().remove_without_history();
         let repeating = start();
         drop(repeating.retry_after("no leader"));
 

@@ -29,7 +29,7 @@ pub type CommandId = u64;
 #[derive(Debug, Default)]
 pub struct Latches {
     /// The queue of commands for each key hash. No queue is empty.
-    queues: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
+    queues_by_key_hash: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
     commands: BTreeMap<CommandId, Command>,
     /// The commands that are in no queue, with their keys. `None` stands for all keys.
     bulk_commands: Vec<(CommandId, Option<KeySet>)>,
@@ -38,7 +38,7 @@ pub struct Latches {
 /// The keys of a command that has many.
 #[derive(Debug)]
 pub struct KeySet {
-    bounds: [Vec<u8>; 2],
+    min_and_max_key: [Vec<u8>; 2],
     hashes: HashSet<u64, BuildHasherDefault<KeyHasher>>,
 }
 
@@ -46,7 +46,7 @@ impl KeySet {
     /// Hashes `keys`, which need not be sorted.
     pub fn new<'a>(keys: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let bounds = [keys.clone().min(), keys.clone().max()].map(|key| key.unwrap_or_default().to_vec());
-        KeySet { bounds, hashes: keys.map(hash).collect() }
+        KeySet { min_and_max_key: bounds, hashes: keys.map(hash_key).collect() }
     }
 
     fn contains_any(&self, hashes: &[u64]) -> bool {
@@ -54,8 +54,8 @@ impl KeySet {
     }
 
     fn intersects(&self, other: &KeySet) -> bool {
-        self.bounds[0] <= other.bounds[1]
-            && other.bounds[0] <= self.bounds[1]
+        self.min_and_max_key[0] <= other.min_and_max_key[1]
+            && other.min_and_max_key[0] <= self.min_and_max_key[1]
             && !self.hashes.is_disjoint(&other.hashes)
     }
 }
@@ -63,20 +63,20 @@ impl KeySet {
 #[derive(Debug)]
 struct Command {
     /// How many things the command still waits for; it may run at zero. Each key that another command is ahead on
-    /// counts as one, and so does each command that has this one in its `dependents`.
+    /// counts as one, and so does each command that has this one in its `waiting_commands`.
     blocker_count: usize,
-    hashes: Vec<u64>,
+    key_hashes: Vec<u64>,
     /// The later commands that wait for this one outside the queues, because one of the two is a bulk command.
-    dependents: Vec<CommandId>,
+    waiting_commands: Vec<CommandId>,
 }
 
-/// The hasher of the latch map, whose keys are already hashes (see [`hash`]). It only mixes their bits.
+/// The hasher of the latch map, whose keys are already hashes (see [`hash_key`]). It only mixes their bits.
 #[derive(Default)]
 struct KeyHasher(u64);
 
 impl Hasher for KeyHasher {
     fn write(&mut self, key: &[u8]) {
-        self.0 = hash(key);
+        self.0 = hash_key(key);
     }
 
     fn write_u64(&mut self, hash: u64) {
@@ -92,10 +92,10 @@ impl Latches {
     /// Queues a command for its keys. Returns `true` if it holds all latches and may run. Otherwise a later `release`
     /// returns its id.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
-        let hashes = Vec::from_iter(keys.into_iter().map(hash));
+        let hashes = Vec::from_iter(keys.into_iter().map(hash_key));
         let mut blocker_count = 0;
         for hash in &hashes {
-            let queue = self.queues.entry(*hash).or_default();
+            let queue = self.queues_by_key_hash.entry(*hash).or_default();
             // Two keys of the command may have the same hash, and it must not wait for itself.
             if queue.last() == Some(&id) {
                 continue;
@@ -109,11 +109,11 @@ impl Latches {
         // Bulk commands are in no queue, so each is compared with the keys.
         for (bulk_id, bulk_keys) in &self.bulk_commands {
             if bulk_keys.as_ref().is_none_or(|keys| keys.contains_any(&hashes)) {
-                self.commands.get_mut(bulk_id).expect("a bulk command is a command").dependents.push(id);
+                self.commands.get_mut(bulk_id).expect("a bulk command is a command").waiting_commands.push(id);
                 blocker_count += 1;
             }
         }
-        self.add(id, hashes, blocker_count)
+        self.add_command(id, hashes, blocker_count)
     }
 
     /// Like [`Latches::acquire`], for many keys. `None` stands for all keys, as needed to change a whole range at once.
@@ -124,16 +124,16 @@ impl Latches {
             let conflicts = match (&keys, self.bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id)) {
                 (None, _) | (_, Some((_, None))) => true,
                 (Some(keys), Some((_, Some(earlier_keys)))) => keys.intersects(earlier_keys),
-                (Some(keys), None) => keys.contains_any(&earlier.hashes),
+                (Some(keys), None) => keys.contains_any(&earlier.key_hashes),
             };
             if conflicts {
-                earlier.dependents.push(id);
+                earlier.waiting_commands.push(id);
                 blocker_count += 1;
             }
         }
 
         self.bulk_commands.push((id, keys));
-        self.add(id, Vec::new(), blocker_count)
+        self.add_command(id, Vec::new(), blocker_count)
     }
 
     /// Returns the lowest id of the commands that run or wait.
@@ -141,21 +141,23 @@ impl Latches {
         self.commands.keys().next().copied()
     }
 
-    fn add(&mut self, id: CommandId, hashes: Vec<u64>, blocker_count: usize) -> bool {
-        let previous = self.commands.insert(id, Command { blocker_count, hashes, dependents: Vec::new() });
+    fn add_command(&mut self, id: CommandId, hashes: Vec<u64>, blocker_count: usize) -> bool {
+        let previous =
+            self.commands.insert(id, Command { blocker_count, key_hashes: hashes, waiting_commands: Vec::new() });
         assert!(previous.is_none(), "command {id} takes latches twice");
         blocker_count == 0
     }
 
     /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
-        let Some(Command { hashes, dependents: mut successors, .. }) = self.commands.remove(&id) else {
+        let Some(Command { key_hashes: hashes, waiting_commands: mut successors, .. }) = self.commands.remove(&id)
+        else {
             return Vec::new();
         };
         self.bulk_commands.retain(|(bulk_id, _)| *bulk_id != id);
 
         for hash in hashes {
-            let Entry::Occupied(mut entry) = self.queues.entry(hash) else { continue };
+            let Entry::Occupied(mut entry) = self.queues_by_key_hash.entry(hash) else { continue };
             let queue = entry.get_mut();
             let Some(position) = queue.iter().position(|queued_id| *queued_id == id) else { continue };
             queue.remove(position);
@@ -170,7 +172,7 @@ impl Latches {
             }
         }
 
-        debug_assert!(!self.commands.is_empty() || self.queues.is_empty(), "no latch outlives its command");
+        debug_assert!(!self.commands.is_empty() || self.queues_by_key_hash.is_empty(), "no latch outlives its command");
 
         // Each successor loses one blocker for each time that it is listed. Those with none left may run.
         successors.retain(|id| {
@@ -193,7 +195,7 @@ impl Latches {
 }
 
 /// Hashes a key, eight bytes at a time. Unlike Rust's default hasher, it gives the same result in every run.
-pub(crate) fn hash(key: &[u8]) -> u64 {
+pub(crate) fn hash_key(key: &[u8]) -> u64 {
     let mix = |hash: u64, word: u64| {
         let product = u128::from(hash ^ word) * 0x9e37_79b9_7f4a_7c15;
         (product >> 64) as u64 ^ product as u64

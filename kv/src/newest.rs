@@ -60,7 +60,7 @@ impl NewestReadTracker {
     }
 
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
-    pub(crate) fn record_read_of_all(&self) {
+    pub(crate) fn record_read_of_all_keys(&self) {
         let number = self.read_count.fetch_add(1, Ordering::SeqCst) + 1;
         for slot in &self.last_read_by_hash {
             slot.fetch_max(number, Ordering::SeqCst);
@@ -88,7 +88,7 @@ impl NewestReadTracker {
     }
 
     fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
-        &self.last_read_by_hash[latch::hash(key) as usize & (KEY_HASH_SLOTS - 1)]
+        &self.last_read_by_hash[latch::hash_key(key) as usize & (KEY_HASH_SLOTS - 1)]
     }
 }
 

@@ -168,13 +168,13 @@ impl PlantedSlot {
     pub(crate) fn hide_locks(self, bug: Planted, snapshot: &mut Arc<dyn Snapshot>) {
         if self.has(bug) {
             let keeps_runs = bug == Planted::LateRunReplacesWrite;
-            *snapshot = partial_copy(&**snapshot, keeps_runs).expect("the engine of a test does not fail");
+            *snapshot = copy_without_some_locks(&**snapshot, keeps_runs).expect("the engine of a test does not fail");
         }
     }
 }
 
 /// Copies all versions, and either the runs or the other records of the `lock` column family.
-fn partial_copy(snapshot: &dyn Snapshot, keeps_runs: bool) -> Result<Arc<dyn Snapshot>, EngineError> {
+fn copy_without_some_locks(snapshot: &dyn Snapshot, keeps_runs: bool) -> Result<Arc<dyn Snapshot>, EngineError> {
     let copy = MemoryEngine::new();
     let mut ops = Vec::new();
     for cf in [Cf::Data, Cf::Lock] {

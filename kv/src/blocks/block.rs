@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp, wire::Interval};
 
-use super::{BlockLimits, BlockRead, DeltaLayer, MAX_BLOCK_BYTES, delta::Slice, keys::PrefixCompressedKeys};
+use super::{BlockLimits, BlockRead, DeltaLayer, MAX_BLOCK_BYTES, delta::RowSlice, keys::PrefixCompressedKeys};
 use crate::{
     ScanChunk, StoreScan,
     mvcc::{MvccError, Reader},
@@ -24,12 +24,12 @@ pub struct Block {
     pub bytes: usize,
     keys: PrefixCompressedKeys,
     columns: ScanChunk,
-    statistics: Vec<Interval>,
+    column_bounds: Vec<Interval>,
 }
 
 /// The sources of a [`Slice`].
-const SOURCE_BLOCK: usize = 0;
-const SOURCE_DELTA: usize = 1;
+const SLICE_FROM_BLOCK: usize = 0;
+const SLICE_FROM_DELTA: usize = 1;
 
 impl Block {
     /// Builds a column block from the first rows of `range`. Also returns the keys for which the block may be outdated,
@@ -73,12 +73,12 @@ impl Block {
         let columns = read.scan.compress(&columns).map_err(MvccError::Pushdown)?;
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
         let statistics = read.scan.statistics(&columns, &spec).map_err(MvccError::Pushdown)?;
-        Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
+        Ok(Block { range, ts, spec, bytes, keys, columns, column_bounds: statistics })
     }
 
     /// Returns whether the block's size suits the cache. Small blocks are not worth caching, and a block can grow too
     /// large as new rows are merged into it.
-    pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
+    pub(super) fn has_cacheable_size(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
         (limits.min_block_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * MAX_BLOCK_BYTES
     }
@@ -97,22 +97,22 @@ impl Block {
     ) -> Result<(ScanChunk, u64), MvccError> {
         // The slices of the whole range are the same for every scan, so the layer keeps them.
         let mut slices = if *part == self.range {
-            delta.slices.get_or_init(|| self.slices(part, delta)).clone()
+            delta.merged_row_slices.get_or_init(|| self.row_slices_in(part, delta)).clone()
         } else {
-            self.slices(part, delta)
+            self.row_slices_in(part, delta)
         };
         if self.rules_out(intervals) {
-            slices.retain(|(source, _)| *source == SOURCE_DELTA);
+            slices.retain(|(source, _)| *source == SLICE_FROM_DELTA);
         }
 
-        let chunk = self.assemble(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        let chunk = self.assemble_columns(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
         Ok((chunk, slices.iter().map(|(_, rows)| rows.len() as u64).sum()))
     }
 
     /// Returns whether the block's min/max statistics show that no row can match the column ranges `intervals`.
     pub fn rules_out(&self, intervals: &[Interval]) -> bool {
         intervals.iter().any(|interval| {
-            let statistics = self.statistics.iter().find(|statistics| statistics.column == interval.column);
+            let statistics = self.column_bounds.iter().find(|statistics| statistics.column == interval.column);
             statistics.is_some_and(|bounds| bounds.greatest < interval.least || interval.greatest < bounds.least)
         })
     }
@@ -121,12 +121,12 @@ impl Block {
     /// for which even the new block may be outdated. They include the uncommitted writes of the reading transaction, so
     /// no other transaction reads those from the new block.
     pub fn merge(&self, read: &BlockRead<'_>, delta: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
-        let slices = self.slices(&self.range, delta);
+        let slices = self.row_slices_in(&self.range, delta);
         // Collect the keys in the order of the merged rows. Deleted keys have no row, so they are left out.
         let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
-            if *source == SOURCE_BLOCK {
+            if *source == SLICE_FROM_BLOCK {
                 for row in rows.clone() {
                     keys.push_suffix(self.keys.suffix(row));
                 }
@@ -137,15 +137,15 @@ impl Block {
             }
         }
 
-        let columns = self.assemble(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        let columns = self.assemble_columns(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
         let block =
-            Block::new(read, self.range.clone(), self.ts.max(delta.newest_ts), self.spec.clone(), keys, columns)?;
-        Ok((block, delta.unsettled_keys.clone()))
+            Block::new(read, self.range.clone(), self.ts.max(delta.max_commit_ts), self.spec.clone(), keys, columns)?;
+        Ok((block, delta.locked_or_newer_keys.clone()))
     }
 
     /// Returns the rows of `part` in key order. No slice is empty.
-    fn slices(&self, part: &KeyRange, delta: &DeltaLayer) -> Vec<Slice> {
-        let mut slices = Vec::<Slice>::new();
+    fn row_slices_in(&self, part: &KeyRange, delta: &DeltaLayer) -> Vec<RowSlice> {
+        let mut slices = Vec::<RowSlice>::new();
         // Appends rows, and joins them to the last slice if they continue it.
         let mut push = |source, rows: Range<usize>| {
             if rows.is_empty() {
@@ -164,28 +164,28 @@ impl Block {
             let delta_rows = next_delta_row..next_delta_row + usize::from(row.value.is_some());
             next_delta_row = delta_rows.end;
             if part.contains(key) {
-                let replaced_rows = self.keys.find_from(next_block_row, key);
-                push(SOURCE_BLOCK, next_block_row..replaced_rows.start);
-                push(SOURCE_DELTA, delta_rows);
+                let replaced_rows = self.keys.find_from_row(next_block_row, key);
+                push(SLICE_FROM_BLOCK, next_block_row..replaced_rows.start);
+                push(SLICE_FROM_DELTA, delta_rows);
                 next_block_row = replaced_rows.end;
             }
         }
 
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
-        push(SOURCE_BLOCK, next_block_row..end);
+        push(SLICE_FROM_BLOCK, next_block_row..end);
         slices
     }
 
     /// Builds the columns that the scan `spec` needs from `slices`, which are row ranges of this block and of `delta`.
-    fn assemble(
+    fn assemble_columns(
         &self,
         scan: &dyn StoreScan,
         spec: &Bytes,
         delta: &DeltaLayer,
-        slices: &[Slice],
+        slices: &[RowSlice],
     ) -> Result<ScanChunk, String> {
         let block_rows = scan.project(&self.columns, &self.spec, spec)?;
-        if slices == [(SOURCE_BLOCK, 0..self.keys.len())] {
+        if slices == [(SLICE_FROM_BLOCK, 0..self.keys.len())] {
             return Ok(block_rows);
         }
 
@@ -211,7 +211,8 @@ mod tests {
         let keys = PrefixCompressedKeys::new(0);
         let ts = Timestamp::ZERO;
         let spec = Bytes::new();
-        let block = Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), statistics: Vec::new() });
+        let block =
+            Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), column_bounds: Vec::new() });
         let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
 
         for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {

@@ -44,27 +44,27 @@ pub enum BlockLookup {
     Gap(KeyRange),
 }
 
-struct Entry {
+struct CachedBlock {
     block: Arc<Block>,
     delta: Arc<DeltaLayer>,
     outdated_keys: BTreeSet<Bytes>,
     bytes: usize,
-    last_used: Instant,
+    last_used_at: Instant,
     /// When a query last read the block; `None` if it was only built ahead.
-    last_scan: Option<Instant>,
+    last_scanned_at: Option<Instant>,
 }
 
 /// A store's cache of column blocks, by their first key. The blocks' key ranges do not overlap.
 #[derive(Default)]
 pub struct BlockCache {
     limits: BlockLimits,
-    entries: BTreeMap<Bytes, Entry>,
-    bytes: usize,
+    blocks_by_start: BTreeMap<Bytes, CachedBlock>,
+    used_bytes: usize,
     /// The part of the memory limit that the graphs of vector indexes use.
     bytes_lent_to_graphs: usize,
     /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
     /// many.
-    watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
+    write_watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch_id: u64,
 }
 
@@ -83,13 +83,13 @@ impl BlockCache {
     }
     /// Memory of all blocks, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.used_bytes
     }
 
     /// Returns whether blocks may be built ahead of queries. Such blocks fill at most three quarters of the memory, so
     /// they cause no eviction.
     pub fn has_spare_room(&self) -> bool {
-        self.bytes < self.capacity_bytes() / 4 * 3
+        self.used_bytes < self.capacity_bytes() / 4 * 3
     }
 
     fn capacity_bytes(&self) -> usize {
@@ -100,8 +100,8 @@ impl BlockCache {
     /// the others fit into the rest.
     pub fn lend(&mut self, bytes: usize) {
         self.bytes_lent_to_graphs = bytes;
-        while self.bytes > self.capacity_bytes() {
-            let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
+        while self.used_bytes > self.capacity_bytes() {
+            let oldest = self.blocks_by_start.iter().min_by_key(|(_, entry)| entry.last_used_at);
             let Some(start) = oldest.map(|(start, _)| start.clone()) else { break };
             self.remove(&start);
         }
@@ -113,17 +113,17 @@ impl BlockCache {
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched_range = self.entry_containing(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch_id += 1;
-        self.watches.insert(self.last_watch_id, (watched_range, Vec::new()));
+        self.write_watches.insert(self.last_watch_id, (watched_range, Vec::new()));
         self.last_watch_id
     }
 
     /// Stops collecting written keys for the scan that started `watch`.
     pub fn unwatch(&mut self, watch: u64) {
-        self.watches.remove(&watch);
+        self.write_watches.remove(&watch);
     }
 
-    fn entry_containing(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let (_, entry) = self.entries.range_mut::<[u8], _>(bounds_up_to(key)).next_back()?;
+    fn entry_containing(&mut self, key: &[u8]) -> Option<&mut CachedBlock> {
+        let (_, entry) = self.blocks_by_start.range_mut::<[u8], _>(bounds_up_to(key)).next_back()?;
         entry.block.range.contains(key).then_some(entry)
     }
 
@@ -131,14 +131,14 @@ impl BlockCache {
     /// `range` up to the next block.
     pub fn find(&mut self, range: &KeyRange, now: Instant) -> BlockLookup {
         if let Some(entry) = self.entry_containing(&range.start) {
-            entry.last_used = now;
+            entry.last_used_at = now;
             let outdated_keys = entry.outdated_keys.iter().filter(|key| range.contains(key)).cloned().collect();
             let block = Arc::clone(&entry.block);
             let delta = Arc::clone(&entry.delta);
             return BlockLookup::Block(BlockView { block, delta, outdated_keys });
         }
 
-        let next_start = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
+        let next_start = self.blocks_by_start.range(range.start.clone()..).next().map(|(start, _)| start);
         let gap_end = next_start.filter(|start| range.contains(start)).unwrap_or(&range.end);
         BlockLookup::Gap(KeyRange::new(range.start.clone(), gap_end.clone()))
     }
@@ -150,20 +150,20 @@ impl BlockCache {
         let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
         // The new block replaces the overlapping ones. They go even if the new one is not kept.
         self.remove_in(&block.range);
-        if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
+        if !block.has_cacheable_size(self.limits) || !self.evict_to_fit(block.bytes, now) {
             return;
         }
 
-        let entry = Entry {
+        let entry = CachedBlock {
             block: Arc::clone(block),
             delta: Arc::default(),
             outdated_keys: BTreeSet::new(),
             bytes: block.bytes,
-            last_used: now,
-            last_scan: None,
+            last_used_at: now,
+            last_scanned_at: None,
         };
-        self.bytes += entry.bytes;
-        self.entries.insert(block.range.start.clone(), entry);
+        self.used_bytes += entry.bytes;
+        self.blocks_by_start.insert(block.range.start.clone(), entry);
 
         for key in outdated_keys.iter().chain(&written_keys) {
             self.mark_outdated(key);
@@ -174,20 +174,21 @@ impl BlockCache {
     /// cover the block's whole range, and come from a snapshot that was taken after the start of `watch`.
     pub fn offer_delta(&mut self, watch: u64, block: &Arc<Block>, delta: &Arc<DeltaLayer>, now: Instant) {
         let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
-        let Some(entry) = self.entries.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block)) else {
+        let Some(entry) = self.blocks_by_start.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block))
+        else {
             return;
         };
 
         let bytes = block.bytes + delta.bytes;
         // Making room may evict this very block, so it is looked up again.
-        if self.make_room(bytes.saturating_sub(entry.bytes), now)
-            && let Some(entry) = self.entries.get_mut(&block.range.start)
+        if self.evict_to_fit(bytes.saturating_sub(entry.bytes), now)
+            && let Some(entry) = self.blocks_by_start.get_mut(&block.range.start)
         {
-            self.bytes = self.bytes - entry.bytes + bytes;
+            self.used_bytes = self.used_bytes - entry.bytes + bytes;
             entry.delta = Arc::clone(delta);
             entry.outdated_keys = BTreeSet::new();
             entry.bytes = bytes;
-            for key in delta.unsettled_keys.iter().chain(&written_keys) {
+            for key in delta.locked_or_newer_keys.iter().chain(&written_keys) {
                 self.mark_outdated(key);
             }
         }
@@ -195,20 +196,23 @@ impl BlockCache {
 
     /// Ends `watch` and returns the keys that it has recorded. Returns `None` if it may have missed a key of `block`.
     fn take_watched_keys(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
-        self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)).map(|(_, keys)| keys)
+        self.write_watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)).map(|(_, keys)| keys)
     }
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached block, or one being built.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
-        let end =
-            self.entries.range::<[u8], _>(bounds_up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
-        !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
+        let end = self
+            .blocks_by_start
+            .range::<[u8], _>(bounds_up_to(last))
+            .next_back()
+            .map(|(_, entry)| &entry.block.range.end);
+        !self.write_watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
     }
 
     /// Marks the keys of a written batch as outdated in the cached blocks, so that scans read them from the engine.
     /// Lock removals are ignored, because their keys were already marked when the locks were written.
     pub fn written(&mut self, ops: &[WriteOp]) {
-        if self.entries.is_empty() && self.watches.is_empty() {
+        if self.blocks_by_start.is_empty() && self.write_watches.is_empty() {
             return;
         }
 
@@ -236,13 +240,13 @@ impl BlockCache {
     /// Drops the blocks that overlap `range`, including those being built, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         self.remove_in(range);
-        self.watches.retain(|_, (watched_range, _)| watched_range.intersect(range).is_none());
+        self.write_watches.retain(|_, (watched_range, _)| watched_range.intersect(range).is_none());
     }
 
     fn on_key_written(&mut self, key: &[u8]) {
         self.mark_outdated(key);
         // Tell the scans that are building blocks. A watch with too many keys is dropped, so its block is not cached.
-        self.watches.retain(|_, (range, keys)| {
+        self.write_watches.retain(|_, (range, keys)| {
             if range.contains(key) {
                 keys.push(Bytes::copy_from_slice(key));
             }
@@ -255,7 +259,7 @@ impl BlockCache {
     fn mark_outdated(&mut self, key: &[u8]) {
         let max_keys = self.limits.max_outdated_keys();
         let bytes = key.len() + KEY_OVERHEAD_BYTES;
-        let has_room = self.bytes + bytes <= self.capacity_bytes();
+        let has_room = self.used_bytes + bytes <= self.capacity_bytes();
         let Some(entry) = self.entry_containing(key) else { return };
 
         if !entry.outdated_keys.insert(Bytes::copy_from_slice(key)) {
@@ -263,7 +267,7 @@ impl BlockCache {
         }
         if entry.outdated_keys.len() <= max_keys && has_room {
             entry.bytes += bytes;
-            self.bytes += bytes;
+            self.used_bytes += bytes;
         } else {
             // A block that cannot track one more key would be wrong for it.
             let start = entry.block.range.start.clone();
@@ -274,14 +278,15 @@ impl BlockCache {
     /// The blocks that overlap `range`, in key order.
     fn blocks_in(&mut self, range: &KeyRange) -> Vec<Arc<Block>> {
         let first = self.entry_containing(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
-        let entries = self.entries.range(first..).take_while(|(start, _)| range.end.is_empty() || **start < range.end);
+        let entries =
+            self.blocks_by_start.range(first..).take_while(|(start, _)| range.end.is_empty() || **start < range.end);
         entries.map(|(_, entry)| Arc::clone(&entry.block)).collect()
     }
 
     /// Records that a query has read the block that contains `key`.
     pub fn note_scan(&mut self, key: &[u8], now: Instant) {
         if let Some(entry) = self.entry_containing(key) {
-            entry.last_scan = Some(now);
+            entry.last_scanned_at = Some(now);
         }
     }
 
@@ -289,11 +294,11 @@ impl BlockCache {
     /// may ever read. Once transactions change the range, only blocks that queries use are worth building again.
     pub fn blocks_to_warm(&mut self, range: &KeyRange, now: Instant) -> Vec<Arc<Block>> {
         let blocks = self.blocks_in(range);
-        let entries = blocks.iter().filter_map(|block| self.entries.get(&block.range.start));
+        let entries = blocks.iter().filter_map(|block| self.blocks_by_start.get(&block.range.start));
         let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty() && entry.delta.rows.is_empty());
         entries
             .filter(|entry| {
-                is_unchanged || entry.last_scan.is_some_and(|last_scan| now.since(last_scan) < IDLE_TIMEOUT)
+                is_unchanged || entry.last_scanned_at.is_some_and(|last_scan| now.since(last_scan) < IDLE_TIMEOUT)
             })
             .map(|entry| Arc::clone(&entry.block))
             .collect()
@@ -307,19 +312,19 @@ impl BlockCache {
     }
 
     fn remove(&mut self, start: &[u8]) {
-        if let Some(entry) = self.entries.remove(start) {
-            self.bytes -= entry.bytes;
+        if let Some(entry) = self.blocks_by_start.remove(start) {
+            self.used_bytes -= entry.bytes;
         }
     }
 
     /// Evicts the least recently used blocks until `bytes` more fit.
-    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
-        let fits = |cache: &Self| cache.bytes + bytes <= cache.capacity_bytes();
+    fn evict_to_fit(&mut self, bytes: usize, now: Instant) -> bool {
+        let fits = |cache: &Self| cache.used_bytes + bytes <= cache.capacity_bytes();
         if !fits(self) {
             let idle_blocks =
-                self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= EVICTION_GRACE_PERIOD);
+                self.blocks_by_start.iter().filter(|(_, entry)| now.since(entry.last_used_at) >= EVICTION_GRACE_PERIOD);
             let mut idle_blocks =
-                BTreeSet::from_iter(idle_blocks.map(|(start, entry)| (entry.last_used, start.clone())));
+                BTreeSet::from_iter(idle_blocks.map(|(start, entry)| (entry.last_used_at, start.clone())));
             while !fits(self)
                 && let Some((_, start)) = idle_blocks.pop_first()
             {

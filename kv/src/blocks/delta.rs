@@ -23,17 +23,17 @@ pub struct DeltaLayer {
     /// The rows that have a value, in key order, with the block's columns. `None` in the default layer.
     pub(super) columns: Option<ScanChunk>,
     /// The keys that had a lock or a version above the scan's timestamp. Their rows are valid for that scan only.
-    pub(super) unsettled_keys: Vec<Bytes>,
+    pub(super) locked_or_newer_keys: Vec<Bytes>,
     /// The greatest `commit_ts` of `rows`.
-    pub(super) newest_ts: Timestamp,
+    pub(super) max_commit_ts: Timestamp,
     /// The layer's memory use, in bytes.
     pub(super) bytes: usize,
     /// The rows of the block's whole range, in key order. The first scan computes them.
-    pub(super) slices: OnceLock<Vec<Slice>>,
+    pub(super) merged_row_slices: OnceLock<Vec<RowSlice>>,
 }
 
 /// Consecutive rows of a page: their source (0 for the block, 1 for its delta layer), and their positions in it.
-pub(super) type Slice = (usize, Range<usize>);
+pub(super) type RowSlice = (usize, Range<usize>);
 
 /// The state of one key in a [`DeltaLayer`].
 #[derive(Clone)]
@@ -86,7 +86,7 @@ impl DeltaLayer {
                 Some((commit_ts, value)) if commit_ts <= read.ts => DeltaRow { value, commit_ts },
                 _ => match reader.read(&key, read.ts, bypassed_locks)? {
                     Ok(value) => {
-                        layer.unsettled_keys.push(key.clone());
+                        layer.locked_or_newer_keys.push(key.clone());
                         DeltaRow { value, commit_ts: Timestamp::ZERO }
                     }
                     Err(lock) => return Ok(DeltaRead::Locked(lock)),
@@ -101,20 +101,20 @@ impl DeltaLayer {
             layer.rows.insert(key, row);
         }
 
-        layer.finish(read, spec).map_err(MvccError::Pushdown)?;
+        layer.compute_derived_fields(read, spec).map_err(MvccError::Pushdown)?;
         Ok(DeltaRead::Layer(Arc::new(layer)))
     }
 
-    /// Computes `columns`, `newest_ts` and `bytes` from `rows`.
-    fn finish(&mut self, read: &BlockRead<'_>, spec: &Bytes) -> Result<(), String> {
+    /// Computes `columns`, `max_commit_ts` and `bytes` from `rows`.
+    fn compute_derived_fields(&mut self, read: &BlockRead<'_>, spec: &Bytes) -> Result<(), String> {
         let mut sink = read.scan.start(spec)?;
         for (key, row) in &self.rows {
             if let Some(value) = &row.value {
                 sink.push(key, value)?;
             }
-            self.newest_ts = self.newest_ts.max(row.commit_ts);
+            self.max_commit_ts = self.max_commit_ts.max(row.commit_ts);
             self.bytes +=
-                size_of::<(Bytes, DeltaRow, [Slice; 2])>() + key.len() + row.value.as_ref().map_or(0, Bytes::len);
+                size_of::<(Bytes, DeltaRow, [RowSlice; 2])>() + key.len() + row.value.as_ref().map_or(0, Bytes::len);
         }
 
         let columns = sink.finish()?;
@@ -125,13 +125,13 @@ impl DeltaLayer {
 
     /// Returns whether the layer has a row that was committed above `ts`.
     pub fn is_newer_than(&self, ts: Timestamp) -> bool {
-        self.newest_ts > ts
+        self.max_commit_ts > ts
     }
 
     /// Returns whether the layer has grown enough to be merged into its block. Unsettled keys do not count, because a
     /// merge would leave them outdated.
     pub fn needs_merge(&self, limits: BlockLimits) -> bool {
-        let valid_rows = self.rows.len() - self.unsettled_keys.len();
+        let valid_rows = self.rows.len() - self.locked_or_newer_keys.len();
         valid_rows > limits.max_delta_rows() || (valid_rows > 0 && self.bytes > MAX_BLOCK_BYTES / 4)
     }
 }
@@ -202,7 +202,7 @@ mod tests {
             let record = version::record(WriteKind::Put, Timestamp(1), &[commit_ts]);
             batch.put(Cf::Data, codec::versioned(key.as_bytes(), Timestamp(commit_ts.into())), record);
         }
-        local::apply(&engine, batch).unwrap();
+        local::apply_batch(&engine, batch).unwrap();
 
         let read = BlockRead { snapshot: &*engine.snapshot(), scan: &EmptyScan, ts: Timestamp(ts) };
         let outdated_keys = outdated.iter().copied().map(Bytes::from).collect();
@@ -221,11 +221,11 @@ mod tests {
         let first = refresh(&Arc::default(), &[("a", 10), ("b", 20)], &["a", "b"], 25);
         let second = refresh(&first, &[("c", 30)], &["c"], 35);
         assert_eq!(values(&second), [Some(10), Some(20), Some(30)]);
-        assert!(second.unsettled_keys.is_empty() && Arc::ptr_eq(&second, &refresh(&second, &[], &[], 30)));
+        assert!(second.locked_or_newer_keys.is_empty() && Arc::ptr_eq(&second, &refresh(&second, &[], &[], 30)));
 
         let older = refresh(&second, &[("b", 5), ("b", 20), ("c", 30)], &[], 15);
         assert_eq!(values(&older), [Some(10), Some(5), None]);
-        assert_eq!(older.unsettled_keys, ["b", "c"]);
+        assert_eq!(older.locked_or_newer_keys, ["b", "c"]);
         let limits = BlockLimits { rows: 8, ..BlockLimits::default() };
         assert!(second.needs_merge(limits) && !older.needs_merge(limits));
     }

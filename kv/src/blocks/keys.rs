@@ -8,13 +8,13 @@ pub(super) struct PrefixCompressedKeys {
     suffixes: Vec<u8>,
     count: usize,
     /// Where each suffix ends. Empty while all suffixes have the same length.
-    ends: Vec<u32>,
+    suffix_ends: Vec<u32>,
 }
 
 impl PrefixCompressedKeys {
     /// Creates an empty list for keys whose first `prefix_len` bytes are the same.
     pub(super) fn new(prefix_len: usize) -> PrefixCompressedKeys {
-        PrefixCompressedKeys { prefix_len, suffixes: Vec::new(), count: 0, ends: Vec::new() }
+        PrefixCompressedKeys { prefix_len, suffixes: Vec::new(), count: 0, suffix_ends: Vec::new() }
     }
 
     pub(super) fn prefix_len(&self) -> usize {
@@ -27,7 +27,7 @@ impl PrefixCompressedKeys {
 
     /// Returns the memory used by the keys, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.suffixes.len() + size_of_val(&self.ends[..])
+        self.suffixes.len() + size_of_val(&self.suffix_ends[..])
     }
 
     pub(super) fn push(&mut self, key: &[u8]) {
@@ -37,25 +37,25 @@ impl PrefixCompressedKeys {
     /// Appends a key, given without the common prefix.
     pub(super) fn push_suffix(&mut self, suffix: &[u8]) {
         // The first suffix of another length makes the offsets necessary.
-        if self.ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {
+        if self.suffix_ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {
             let width = self.suffixes.len() / self.count;
-            self.ends.extend((1..=self.count).map(|count| (count * width) as u32));
+            self.suffix_ends.extend((1..=self.count).map(|count| (count * width) as u32));
         }
 
         self.suffixes.extend_from_slice(suffix);
         self.count += 1;
-        if !self.ends.is_empty() {
-            self.ends.push(self.suffixes.len() as u32);
+        if !self.suffix_ends.is_empty() {
+            self.suffix_ends.push(self.suffixes.len() as u32);
         }
     }
 
     pub(super) fn suffix(&self, row: usize) -> &[u8] {
-        if self.ends.is_empty() {
+        if self.suffix_ends.is_empty() {
             let width = self.suffixes.len() / self.count;
             return &self.suffixes[row * width..][..width];
         }
-        let start = row.checked_sub(1).map_or(0, |previous| self.ends[previous] as usize);
-        &self.suffixes[start..self.ends[row] as usize]
+        let start = row.checked_sub(1).map_or(0, |previous| self.suffix_ends[previous] as usize);
+        &self.suffixes[start..self.suffix_ends[row] as usize]
     }
 
     /// Shrinks the list's memory: strips the first `prefix_len` bytes, which all keys must have in common, and frees
@@ -69,17 +69,17 @@ impl PrefixCompressedKeys {
             self = shorter;
         }
         self.suffixes.shrink_to_fit();
-        self.ends.shrink_to_fit();
+        self.suffix_ends.shrink_to_fit();
         self
     }
 
     /// Returns the row of `key` as a range of length one, or an empty range at its insertion point if it is absent.
     pub(super) fn find(&self, key: &[u8]) -> Range<usize> {
-        self.find_from(0, key)
+        self.find_from_row(0, key)
     }
 
     /// Like [`Self::find`], for a key that sorts after all rows below `first_row`. It is fastest for that row itself.
-    pub(super) fn find_from(&self, first_row: usize, key: &[u8]) -> Range<usize> {
+    pub(super) fn find_from_row(&self, first_row: usize, key: &[u8]) -> Range<usize> {
         let mut low = first_row;
         let mut high = self.count;
         while low < high {

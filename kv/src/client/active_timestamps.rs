@@ -17,7 +17,7 @@ pub(crate) struct TimestampGuard {
 
 impl ActiveTimestamps {
     /// Marks `ts` as in use until the result is dropped.
-    pub(crate) fn begin(self: &Arc<Self>, ts: Timestamp) -> TimestampGuard {
+    pub(crate) fn register(self: &Arc<Self>, ts: Timestamp) -> TimestampGuard {
         *self.0.lock().entry(ts).or_default() += 1;
         TimestampGuard { registry: self.clone(), ts }
     }
@@ -47,9 +47,9 @@ mod tests {
     #[test]
     fn the_oldest_holds_until_its_last_use_ends() {
         let timestamps = Arc::new(ActiveTimestamps::default());
-        let a = timestamps.begin(Timestamp(5));
-        let b = timestamps.begin(Timestamp(5));
-        let c = timestamps.begin(Timestamp(7));
+        let a = timestamps.register(Timestamp(5));
+        let b = timestamps.register(Timestamp(5));
+        let c = timestamps.register(Timestamp(7));
 
         drop(a);
         assert_eq!(timestamps.oldest(), Some(Timestamp(5)));

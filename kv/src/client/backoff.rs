@@ -22,7 +22,7 @@ impl Jitter {
 
     /// Returns a random duration between half of `pause` and all of it, so that callers that failed together do not
     /// retry together.
-    fn randomize(&self, pause: Duration) -> Duration {
+    fn randomize_pause(&self, pause: Duration) -> Duration {
         let half = pause / 2;
         half + Duration::from_nanos(self.next() % (half.as_nanos() as u64 + 1))
     }
@@ -32,7 +32,7 @@ impl Jitter {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     next_pause: Duration,
-    max: Duration,
+    max_pause: Duration,
     unanswered_attempts: u32,
 }
 
@@ -58,10 +58,10 @@ pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
 impl Backoff {
     /// Backoff while searching for a leader. An election takes about a second, so pauses grow to a tenth of that.
     pub(crate) const ROUTING: Backoff =
-        Backoff { next_pause: Duration::from_millis(2), max: Duration::from_millis(100), unanswered_attempts: 0 };
+        Backoff { next_pause: Duration::from_millis(2), max_pause: Duration::from_millis(100), unanswered_attempts: 0 };
     /// Backoff while waiting for another transaction's lock. Most locks are gone within the time of one commit.
     pub(crate) const LOCK: Backoff =
-        Backoff { next_pause: Duration::from_millis(1), max: Duration::from_millis(40), unanswered_attempts: 0 };
+        Backoff { next_pause: Duration::from_millis(1), max_pause: Duration::from_millis(40), unanswered_attempts: 0 };
 
     /// Returns the timeout of the next attempt.
     pub(crate) fn attempt_timeout(&self) -> Duration {
@@ -81,13 +81,13 @@ impl Backoff {
     /// Returns the pause before the next attempt, and doubles the following pause up to the maximum.
     pub(crate) fn next_pause(&mut self, jitter: &Jitter) -> Duration {
         let pause = self.next_pause;
-        self.next_pause = (pause * 2).min(self.max);
-        jitter.randomize(pause)
+        self.next_pause = (pause * 2).min(self.max_pause);
+        jitter.randomize_pause(pause)
     }
 
     /// Returns the pause before retry number `count`, which starts at 1.
     pub(crate) fn pause_before_retry(self, count: u32, jitter: &Jitter) -> Duration {
         let doublings = count.saturating_sub(1).min(16);
-        jitter.randomize(self.next_pause.saturating_mul(1 << doublings).min(self.max))
+        jitter.randomize_pause(self.next_pause.saturating_mul(1 << doublings).min(self.max_pause))
     }
 }

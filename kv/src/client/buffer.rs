@@ -19,27 +19,27 @@ use proto::{
 };
 
 use super::{
-    commit::history::HistoryLog,
+    commit::history::WriteHistoryLog,
     undo_marks::{UndoMark, UndoMarks},
 };
 use crate::{Error, mvcc::history};
 
 /// Maximum bytes of buffered keys and values. Large transactions send their writes to the stores long before this.
-const MAX_BYTES: usize = 64 << 20;
+const MAX_BUFFER_BYTES: usize = 64 << 20;
 /// Maximum bytes of one key with its value. Both must fit into one message and one proposal, with a margin.
 const MAX_ROW_BYTES: usize = 8 << 20;
 /// Maximum number of buffered writes. Large transactions send their writes to the stores long before this.
-const MAX_WRITES: usize = 1_000_000;
+const MAX_BUFFERED_WRITES: usize = 1_000_000;
 
 /// Approximate memory overhead of a write, in addition to its bytes.
-const WRITE_OVERHEAD: usize = 128;
+const WRITE_OVERHEAD_BYTES: usize = 128;
 
 /// The generation (write sequence number) to read at in order to see all of the transaction's writes.
 pub(crate) const NEWEST_GENERATION: u64 = u64::MAX;
 
 /// A placeholder for `Mutation::seen_ts` (the timestamp of the write conflict check) in writes of index entries; see
 /// `Txn::put_covered`. `set_covered_check_ts` fills in a real timestamp before the writes are sent.
-const COVERED_SEEN_TS: u64 = u64::MAX - 1;
+const COVERED_CHECK_TS_PLACEHOLDER: u64 = u64::MAX - 1;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,9 +99,9 @@ impl Write {
 
 /// A savepoint in a transaction's writes.
 #[derive(Clone, Debug)]
-pub(crate) struct BufferPosition {
+pub(crate) struct BufferSavepoint {
     /// The number of undo records before the savepoint, counted from the transaction's start.
-    undo: usize,
+    undo_log_position: usize,
     /// The savepoint's position in the transaction's sequence of writes. While the mark is held, the values that the
     /// keys had at that position are retained.
     pub(crate) mark: UndoMark,
@@ -117,8 +117,8 @@ struct BufferedWrite {
     older_versions: Vec<(u64, Write)>,
     move_history: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
-    /// [`Buffer::set_covered`].
-    is_covered: bool,
+    /// [`Buffer::write_covered_key`].
+    is_covered_by_row_check: bool,
 }
 
 /// The history of a key whose row has changed its primary key, or was deleted and inserted again. A transaction that
@@ -129,14 +129,14 @@ struct RowMoveHistory {
     /// key change. The number is the sequence number (generation) of that write.
     removal: Option<(RowRemoval, u64)>,
     /// If the transaction has moved a row to this key: the key that the row had before the transaction.
-    origin: Option<Bytes>,
+    original_key: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row's primary key was changed. To find the new key, look for the write whose `RowMoveHistory::origin` is the
-    /// old key. If there is none, the row was deleted after the change.
+    /// The row's primary key was changed. To find the new key, look for the write whose `RowMoveHistory::original_key`
+    /// is the old key. If there is none, the row was deleted after the change.
     Moved,
     /// The row's primary key was changed, but the new key is not recorded. Transactions that wait for the row cannot
     /// find it again.
@@ -146,16 +146,16 @@ enum RowRemoval {
 impl BufferedWrite {
     /// Returns the write's `Mutation::seen_ts`: a placeholder for the timestamp of its conflict check, or zero for the
     /// transaction's default.
-    fn seen_ts(&self) -> u64 {
-        if self.is_covered { COVERED_SEEN_TS } else { 0 }
+    fn conflict_check_ts(&self) -> u64 {
+        if self.is_covered_by_row_check { COVERED_CHECK_TS_PLACEHOLDER } else { 0 }
     }
 
     fn row_removal(&self) -> Option<(RowRemoval, u64)> {
         self.move_history.as_ref()?.removal
     }
 
-    fn origin(&self) -> Option<&Bytes> {
-        self.move_history.as_ref()?.origin.as_ref()
+    fn original_row_key(&self) -> Option<&Bytes> {
+        self.move_history.as_ref()?.original_key.as_ref()
     }
 
     /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
@@ -165,7 +165,7 @@ impl BufferedWrite {
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
         let move_history = RowMoveHistory {
             removal: self.row_removal().or(replaced),
-            origin: self.origin().filter(|_| has_row).cloned(),
+            original_key: self.original_row_key().filter(|_| has_row).cloned(),
         };
         (move_history != RowMoveHistory::default()).then(|| Box::new(move_history))
     }
@@ -197,77 +197,80 @@ pub(crate) struct Buffer {
     writes: BTreeMap<Bytes, BufferedWrite>,
     bytes: usize,
     /// The undo log for savepoints, oldest first. For each write it has the key and the key's previous buffer entry.
-    undo: VecDeque<(Bytes, Option<BufferedWrite>)>,
-    /// The number of records that were removed from the front of `undo`: no savepoint needed them, or their writes were
-    /// already sent to the stores.
-    undo_offset: usize,
+    undo_log: VecDeque<(Bytes, Option<BufferedWrite>)>,
+    /// The number of records that were removed from the front of `undo_log`: no savepoint needed them, or their writes
+    /// were already sent to the stores.
+    discarded_undo_records: usize,
     undo_bytes: usize,
     /// The points in the transaction's sequence of writes that savepoints or running reads still refer to.
-    marks: UndoMarks,
-    savepoints: UndoMarks,
+    undo_marks: UndoMarks,
+    savepoint_marks: UndoMarks,
     statement_marks: UndoMarks,
     /// The sequence number (generation) of the last write, and the statement that made that write, if any. The
     /// statement is given as the sequence number at which it began.
-    last_writer: (u64, Option<u64>),
+    last_writing_statement: (u64, Option<u64>),
     /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
     /// the new key to the row's original key and the generation (sequence number) of the delete.
-    pending_moves: BTreeMap<Bytes, (Bytes, u64)>,
-    histories: HistoryLog,
+    pending_row_moves: BTreeMap<Bytes, (Bytes, u64)>,
+    history_log: WriteHistoryLog,
 }
 
 impl Buffer {
     /// Creates a savepoint. While it is held, overwritten values stay in memory.
-    pub(crate) fn savepoint(&mut self) -> BufferPosition {
+    pub(crate) fn savepoint(&mut self) -> BufferSavepoint {
         self.discard_undo_log_if_unused();
-        BufferPosition { undo: self.undo_offset + self.undo.len(), mark: self.savepoints.create_mark_with(&self.marks) }
+        BufferSavepoint {
+            undo_log_position: self.discarded_undo_records + self.undo_log.len(),
+            mark: self.savepoint_marks.create_mark_in_both(&self.undo_marks),
+        }
     }
 
     /// Marks the current point in the transaction's writes, so that a scan can tell the earlier writes from later ones.
-    pub(crate) fn mark(&self) -> UndoMark {
-        self.marks.create_mark()
+    pub(crate) fn create_undo_mark(&self) -> UndoMark {
+        self.undo_marks.create_mark()
     }
 
     /// Takes a snapshot of the transaction's own writes for a statement. Until the result is dropped, the current
     /// values stay readable even if they are overwritten.
     pub(crate) fn mark_statement(&self) -> UndoMark {
-        self.statement_marks.create_mark_with(&self.marks)
+        self.statement_marks.create_mark_in_both(&self.undo_marks)
     }
 
     /// Records that `statement` makes the next write. If another statement made the previous write, this increments the
     /// write counter (generation), so that two statements never share a generation.
-    pub(crate) fn record_writer(&mut self, statement: Option<&UndoMark>) {
-        let generation = self.marks.next();
+    pub(crate) fn record_writing_statement(&mut self, statement: Option<&UndoMark>) {
+        let generation = self.undo_marks.next_generation();
         let writer = statement.map(UndoMark::generation);
-        if self.last_writer == (generation, writer) {
+        if self.last_writing_statement == (generation, writer) {
             return;
         }
 
-        if self.last_writer.0 == generation {
-            self.marks.advance();
+        if self.last_writing_statement.0 == generation {
+            self.undo_marks.advance_generation();
         }
-        self.last_writer = (self.marks.next(), writer);
+        self.last_writing_statement = (self.undo_marks.next_generation(), writer);
         if let Some(statement) = statement {
-            statement.note_write(self.last_writer.0);
+            statement.record_own_generation(self.last_writing_statement.0);
         }
     }
 
     /// Returns the write generations that savepoints or readers still refer to, sorted.
     pub(crate) fn live_generations(&self) -> Vec<u64> {
-        self.marks.live_generations()
+        self.undo_marks.live_generations()
     }
 
     /// Returns the generation (sequence number) of the next write. It is above the generations of all existing
     /// savepoints.
     pub(crate) fn next_generation(&self) -> u64 {
-        self.marks.next()
+        self.undo_marks.next_generation()
     }
 
     /// Undoes the writes since `savepoint`, which invalidates later savepoints. Writes that were spilled meanwhile are
     /// not undone here.
-    pub(crate) fn roll_back_to(&mut self, savepoint: &BufferPosition) {
-        while self.undo_offset + self.undo.len() > savepoint.undo {
-            let Some((key, old)) = self.undo.pop_back() else { break };
-            self.undo_bytes -= undo_bytes(&key, old.as_ref());
+    pub(crate) fn roll_back_to(&mut self, savepoint: &BufferSavepoint) {
+        while self.discarded_undo_records + self.undo_log.len() > savepoint.undo_log_position {
+            let Some((key, old)) = self.undo_log.pop_back() else { break };
+            self.undo_bytes -= undo_record_bytes(&key, old.as_ref());
             let key_bytes = key.len();
             let undone_write = match old {
                 Some(old) => {
@@ -280,35 +283,35 @@ impl Buffer {
         }
 
         // Key changes and change feed entries from after the savepoint go too. Later writes get a new generation.
-        self.pending_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
-        self.histories.roll_back_to(savepoint.mark.generation());
-        self.marks.advance();
+        self.pending_row_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
+        self.history_log.roll_back_to(savepoint.mark.generation());
+        self.undo_marks.advance_generation();
     }
 
     /// Discards the undo log if no savepoint is held.
     fn discard_undo_log_if_unused(&mut self) {
-        if !self.undo.is_empty() && self.savepoints.is_empty() {
-            self.undo_offset += self.undo.len();
-            self.undo.clear();
+        if !self.undo_log.is_empty() && self.savepoint_marks.is_empty() {
+            self.discarded_undo_records += self.undo_log.len();
+            self.undo_log.clear();
             self.undo_bytes = 0;
         }
     }
 
     /// Returns the buffer's approximate memory use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let overhead = WRITE_OVERHEAD * (self.writes.len() + self.undo.len());
+        let overhead = WRITE_OVERHEAD_BYTES * (self.writes.len() + self.undo_log.len());
         let bytes = self.bytes + self.undo_bytes;
-        bytes + overhead + self.histories.memory_bytes(bytes)
+        bytes + overhead + self.history_log.memory_bytes(bytes)
     }
 
     /// Appends `entry` to the write history of `key`, in the current generation.
     pub(crate) fn record_history(&mut self, key: Bytes, entry: history::Entry) {
-        self.histories.push(key, history::Entry { generation: self.marks.next(), ..entry });
+        self.history_log.push(key, history::Entry { generation: self.undo_marks.next_generation(), ..entry });
     }
 
     /// Returns whether the buffer has nothing to send to the stores.
     pub(crate) fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.histories.is_empty()
+        self.writes.is_empty() && self.history_log.is_empty()
     }
 
     /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
@@ -316,11 +319,11 @@ impl Buffer {
     pub(crate) fn take_for_spill(&mut self) -> Buffer {
         self.discard_undo_log_if_unused();
         let empty_buffer = Buffer {
-            undo_offset: self.undo_offset + self.undo.len(),
-            marks: self.marks.clone(),
-            savepoints: self.savepoints.clone(),
+            discarded_undo_records: self.discarded_undo_records + self.undo_log.len(),
+            undo_marks: self.undo_marks.clone(),
+            savepoint_marks: self.savepoint_marks.clone(),
             statement_marks: self.statement_marks.clone(),
-            last_writer: self.last_writer,
+            last_writing_statement: self.last_writing_statement,
             ..Buffer::default()
         };
         std::mem::replace(self, empty_buffer)
@@ -332,7 +335,7 @@ impl Buffer {
         // Keep only a key's last write in each generation. No savepoint lies within a generation, so a rollback cannot
         // return to the earlier ones.
         let mut overwritten_writes: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
-        for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
+        for (key, old) in self.undo_log.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
             overwritten_writes.entry(key).or_default().insert(old.generation, &old.write);
         }
 
@@ -355,7 +358,7 @@ impl Buffer {
                 kind: kind as i32,
                 key: key.clone(),
                 value,
-                seen_ts: buffered.seen_ts(),
+                seen_ts: buffered.conflict_check_ts(),
                 generation: buffered.generation,
                 earlier,
                 row_end,
@@ -364,7 +367,7 @@ impl Buffer {
         };
 
         let mut mutations = Vec::from_iter(self.writes.iter().map(mutation));
-        self.histories.attach(&mut mutations);
+        self.history_log.attach_to_mutations(&mut mutations);
         mutations
     }
 
@@ -377,7 +380,7 @@ impl Buffer {
     /// it for a duplicate.
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
         let is_covered = false;
-        self.set(key, is_covered, |old| match old {
+        self.record_write(key, is_covered, |old| match old {
             Some(Write::Insert(_) | Write::Undone) => Some(Write::Insert(value)),
             _ => Some(Write::Put(value)),
         })
@@ -386,7 +389,7 @@ impl Buffer {
     /// Sets a key that must have no value. Fails with [`Error::AlreadyExists`] if the buffer has one.
     pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
         let is_covered = false;
-        self.set(key, is_covered, |old| match old {
+        self.record_write(key, is_covered, |old| match old {
             Some(Write::Put(_) | Write::Insert(_)) => None,
             Some(Write::Delete) => Some(Write::Put(value)),
             Some(Write::Undone | Write::Lock) | None => Some(Write::Insert(value)),
@@ -396,7 +399,7 @@ impl Buffer {
     /// Deletes `key`. If this transaction has inserted it, that only takes the insert back.
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
         let is_covered = false;
-        self.set(key, is_covered, |old| match old {
+        self.record_write(key, is_covered, |old| match old {
             Some(Write::Insert(_) | Write::Undone) => Some(Write::Undone),
             _ => Some(Write::Delete),
         })
@@ -404,13 +407,13 @@ impl Buffer {
 
     /// Sets or removes a key that relies on another key's conflict check, as an index entry relies on its row's. See
     /// `Txn::put_covered`.
-    pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
+    pub(crate) fn write_covered_key(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         let is_covered = true;
-        self.set(key, is_covered, |_| Some(value.map_or(Write::Delete, Write::Put)))
+        self.record_write(key, is_covered, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
 
-    pub(crate) fn has_covered(&self) -> bool {
-        self.writes.values().any(|buffered| buffered.is_covered)
+    pub(crate) fn has_covered_writes(&self) -> bool {
+        self.writes.values().any(|buffered| buffered.is_covered_by_row_check)
     }
 
     /// Deletes `key` because its row's primary key is being changed. The caller then writes the row under `new_key`.
@@ -419,7 +422,8 @@ impl Buffer {
         let old = self.writes.get(&key);
         let is_stored_row =
             old.is_none_or(|old| old.move_history.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
-        let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(BufferedWrite::origin).cloned() };
+        let origin =
+            if is_stored_row { Some(key.clone()) } else { old.and_then(BufferedWrite::original_row_key).cloned() };
 
         self.delete(key.clone())?;
         if is_stored_row && let Some(buffered) = self.writes.get_mut(&key) {
@@ -429,14 +433,14 @@ impl Buffer {
 
         // The write under the new key takes the origin from there.
         if let (Some(new_key), Some(origin)) = (new_key, origin) {
-            self.pending_moves.insert(new_key, (origin, self.marks.next()));
+            self.pending_row_moves.insert(new_key, (origin, self.undo_marks.next_generation()));
         }
         Ok(())
     }
 
     /// Returns the generation (sequence number) of the write that has deleted or moved the row that `key` originally
     /// held, if the row has moved or another one has taken its key.
-    pub(crate) fn removal(&self, key: &[u8]) -> Option<u64> {
+    pub(crate) fn row_removal_generation(&self, key: &[u8]) -> Option<u64> {
         self.writes.get(key)?.row_removal().map(|(_, generation)| generation)
     }
 
@@ -445,7 +449,7 @@ impl Buffer {
             return Ok(());
         }
         let is_covered = false;
-        self.set(key, is_covered, |_| Some(Write::Lock))
+        self.record_write(key, is_covered, |_| Some(Write::Lock))
     }
 
     fn get_write(&self, key: &[u8]) -> Option<&Write> {
@@ -454,7 +458,7 @@ impl Buffer {
 
     /// Records a write of `key`. `change` computes the new write from the key's buffered one. If it returns `None`, the
     /// call fails with [`Error::AlreadyExists`].
-    fn set(
+    fn record_write(
         &mut self,
         key: Bytes,
         is_covered: bool,
@@ -472,19 +476,19 @@ impl Buffer {
         if added_bytes > MAX_ROW_BYTES {
             return Err(Error::TooLarge(format!("a key with its value has at most {MAX_ROW_BYTES} bytes")));
         }
-        if self.bytes + self.undo_bytes + added_bytes > MAX_BYTES {
-            return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BYTES} bytes")));
+        if self.bytes + self.undo_bytes + added_bytes > MAX_BUFFER_BYTES {
+            return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BUFFER_BYTES} bytes")));
         }
-        if (write_count >= MAX_WRITES && old.is_none()) || self.undo.len() >= MAX_WRITES {
-            return Err(Error::TooLarge(format!("a transaction writes at most {MAX_WRITES} keys")));
+        if (write_count >= MAX_BUFFERED_WRITES && old.is_none()) || self.undo_log.len() >= MAX_BUFFERED_WRITES {
+            return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BUFFERED_WRITES} keys")));
         }
 
         // A write that completes a move records which key its row has come from.
         let mut move_history = old.filter(|_| !is_covered).and_then(|old| old.move_history_after(&write));
         if matches!(write, Write::Put(_) | Write::Insert(_))
-            && let Some((origin, _)) = self.pending_moves.remove(entry.key())
+            && let Some((origin, _)) = self.pending_row_moves.remove(entry.key())
         {
-            move_history.get_or_insert_default().origin = Some(origin);
+            move_history.get_or_insert_default().original_key = Some(origin);
         }
 
         // Running statements still read the overwritten values.
@@ -492,11 +496,17 @@ impl Buffer {
             Some(old) => old.versions_visible_to(&self.statement_marks.live_generations()),
             None => Vec::new(),
         };
-        let new = BufferedWrite { generation: self.marks.next(), write, older_versions, move_history, is_covered };
+        let new = BufferedWrite {
+            generation: self.undo_marks.next_generation(),
+            write,
+            older_versions,
+            move_history,
+            is_covered_by_row_check: is_covered,
+        };
         self.bytes += key_bytes + new.bytes();
 
         // The undo log is only kept while a savepoint is held.
-        let undo_key = (!self.savepoints.is_empty()).then(|| entry.key().clone());
+        let undo_key = (!self.savepoint_marks.is_empty()).then(|| entry.key().clone());
         let old = match entry {
             Entry::Occupied(mut entry) => Some(entry.insert(new)),
             Entry::Vacant(entry) => {
@@ -508,8 +518,8 @@ impl Buffer {
         self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.bytes());
         match undo_key {
             Some(key) => {
-                self.undo_bytes += undo_bytes(&key, old.as_ref());
-                self.undo.push_back((key, old));
+                self.undo_bytes += undo_record_bytes(&key, old.as_ref());
+                self.undo_log.push_back((key, old));
             }
             None => self.discard_undo_log_if_unused(),
         }
@@ -558,16 +568,17 @@ impl Buffer {
     }
 
     /// Empties the buffer, and returns its writes as mutations for a prewrite, in key order.
-    pub(crate) fn take(&mut self) -> Vec<Mutation> {
+    pub(crate) fn take_mutations(&mut self) -> Vec<Mutation> {
         let writes = std::mem::take(&mut self.writes);
         self.bytes = 0;
-        self.undo = VecDeque::new();
-        self.undo_offset = 0;
+        self.undo_log = VecDeque::new();
+        self.discarded_undo_records = 0;
         self.undo_bytes = 0;
-        self.pending_moves.clear();
+        self.pending_row_moves.clear();
 
         // The old key of a moved row names its new key, so that waiting transactions can follow the row.
-        let moves = writes.iter().filter_map(|(key, buffered)| Some((buffered.origin()?.clone(), key.clone())));
+        let moves =
+            writes.iter().filter_map(|(key, buffered)| Some((buffered.original_row_key()?.clone(), key.clone())));
         let mut new_keys = BTreeMap::from_iter(moves);
 
         let mutation = |(key, buffered): (Bytes, BufferedWrite)| {
@@ -576,7 +587,7 @@ impl Buffer {
                 let moved = new_key.is_some() || removal == RowRemoval::Untraceable;
                 Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })
             });
-            let seen_ts = buffered.seen_ts();
+            let seen_ts = buffered.conflict_check_ts();
             let (kind, value) = match buffered.write {
                 Write::Put(value) => (MutationKind::Put, value),
                 Write::Insert(value) => (MutationKind::Insert, value),
@@ -587,8 +598,8 @@ impl Buffer {
         };
 
         let mut mutations = Vec::from_iter(writes.into_iter().map(mutation));
-        if !self.histories.is_empty() {
-            std::mem::take(&mut self.histories).attach(&mut mutations);
+        if !self.history_log.is_empty() {
+            std::mem::take(&mut self.history_log).attach_to_mutations(&mut mutations);
             // A change feed skips lock-only versions, so a key that was inserted and deleted again becomes a delete.
             for mutation in &mut mutations {
                 if mutation.kind() == MutationKind::Lock && !mutation.history.is_empty() {
@@ -600,10 +611,10 @@ impl Buffer {
     }
 }
 
-/// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `set_covered`). Only
-/// versions committed after `ts` conflict with these mutations.
+/// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `write_covered_key`).
+/// Only versions committed after `ts` conflict with these mutations.
 pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
-    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED_SEEN_TS) {
+    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED_CHECK_TS_PLACEHOLDER) {
         mutation.seen_ts = ts.0;
     }
 }
@@ -615,7 +626,7 @@ pub(crate) fn set_default_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
     }
 }
 
-fn undo_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
+fn undo_record_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
     key.len() + old.map_or(0, BufferedWrite::bytes)
 }
 
@@ -642,7 +653,7 @@ mod tests {
             (BufferLookup::Gone, BufferLookup::Unknown)
         );
 
-        let kinds: Vec<_> = buffer.take().iter().map(|m| m.kind()).collect();
+        let kinds: Vec<_> = buffer.take_mutations().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
         assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
     }
@@ -673,7 +684,7 @@ mod tests {
 
         buffer.roll_back_to(&first);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), before);
-        assert_eq!((buffer.undo.len(), buffer.undo_bytes), (0, 0));
+        assert_eq!((buffer.undo_log.len(), buffer.undo_bytes), (0, 0));
     }
 
     #[test]
@@ -700,9 +711,9 @@ mod tests {
         assert_eq!(buffer.len(), 0);
         assert!(buffer.next_generation() > a.generation);
 
-        drop((place, spilled.take()));
+        drop((place, spilled.take_mutations()));
         buffer.put(b("c"), b("1")).unwrap();
-        assert!(buffer.undo.is_empty() && buffer.live_generations().is_empty());
+        assert!(buffer.undo_log.is_empty() && buffer.live_generations().is_empty());
     }
 
     #[test]
@@ -728,6 +739,6 @@ mod tests {
         let mut buffer = Buffer::default();
         buffer.delete(b("a")).unwrap();
         buffer.insert(b("a"), b("1")).unwrap();
-        assert_eq!(buffer.take()[0].kind(), MutationKind::Put);
+        assert_eq!(buffer.take_mutations()[0].kind(), MutationKind::Put);
     }
 }

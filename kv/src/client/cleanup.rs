@@ -13,7 +13,7 @@ use proto::{
 use super::{
     Client, hibernated_regions,
     locks::resolver::LockResolveState,
-    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
 };
 use crate::{Error, Job, JobKind, error::KeyErrorClass};
 
@@ -32,7 +32,7 @@ struct LockScan<F> {
     request: FindLocksRequest,
     /// A predicate that returns whether a lock found by the scan must be resolved.
     must_resolve: F,
-    lock_wait: LockResolveState,
+    resolve_state: LockResolveState,
     /// The start timestamps of the prepared transactions that were pushed above the GC safe point.
     bypassed_txns: Vec<u64>,
 }
@@ -43,13 +43,13 @@ impl<F> LockScan<F> {
             remaining_range,
             request,
             must_resolve,
-            lock_wait: LockResolveState::for_range(),
+            resolve_state: LockResolveState::for_range(),
             bypassed_txns: Vec::new(),
         }
     }
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
-    fn move_to(&mut self, key: Bytes) -> bool {
+    fn resume_at(&mut self, key: Bytes) -> bool {
         let has_more = !hibernated_regions::is_at_or_past_end(&key, &self.remaining_range);
         self.remaining_range.start = key;
         has_more
@@ -104,7 +104,7 @@ impl Client {
                 // Skip the hibernating regions at the scan's position, so that they are not woken.
                 let has_more =
                     match hibernated_regions::contiguous_end_key(&lock_free_ranges, &scan.remaining_range.start) {
-                        Some(end) => scan.move_to(end),
+                        Some(end) => scan.resume_at(end),
                         None => true,
                     };
                 if !has_more || !self.resolve_page_with_retry(&mut scan, &job).await {
@@ -122,7 +122,7 @@ impl Client {
     async fn resolve_page_with_retry(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
         loop {
             match job.batch(self.try_resolve_page(scan)).await {
-                Ok(Some(next)) => return scan.move_to(next),
+                Ok(Some(next)) => return scan.resume_at(next),
                 // This part of the range had locks, whose owners may still be running. Scan it again.
                 Ok(None) => {}
                 Err(error) => job.retry_after(error).await,
@@ -141,17 +141,18 @@ impl Client {
         let body =
             |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..request.clone() });
         let reverse = false;
-        let (part, reply) =
-            self.call_clipped(&scan.remaining_range, reverse, ReadSource::Leader, self.deadline(), body).await?;
+        let (part, reply) = self
+            .call_first_region_of_range(&scan.remaining_range, reverse, ReadSource::Leader, self.deadline(), body)
+            .await?;
         let Some(kv_response::Body::FindLocks(response)) = reply.response.body else {
-            return Err(wrong_answer("find locks"));
+            return Err(unexpected_response_error("find locks"));
         };
         if let Some(error) = response.error {
             return Err(unexpected_key_error(KeyErrorClass::from(error)));
         }
 
-        // Take only the first lock of each transaction: `resolve_or_wait` also resolves that transaction's locks on
-        // later keys.
+        // Take only the first lock of each transaction: `resolve_lock_or_wait` also resolves that transaction's locks
+        // on later keys.
         let mut first_locks = BTreeMap::new();
         for lock in &response.locks {
             if (scan.must_resolve)(lock) && !scan.bypassed_txns.contains(&lock.start_ts) {
@@ -166,10 +167,10 @@ impl Client {
         // point) does not wait with it, but forces it to commit above the safe point, and then ignores its locks.
         let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
-            if safe_point != Timestamp::ZERO && self.push_if_prepared(lock, safe_point, self.deadline()).await? {
+            if safe_point != Timestamp::ZERO && self.push_commit_if_prepared(lock, safe_point, self.deadline()).await? {
                 scan.bypassed_txns.push(lock.start_ts);
             } else {
-                self.resolve_or_wait(lock, &mut scan.lock_wait, self.deadline()).await?;
+                self.resolve_lock_or_wait(lock, &mut scan.resolve_state, self.deadline()).await?;
             }
         }
         Ok(None)
@@ -186,8 +187,9 @@ impl Client {
                 |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });
             let reverse = false;
             loop {
-                let delete =
-                    async { self.call_clipped(&rest, reverse, ReadSource::Leader, self.deadline(), body).await };
+                let delete = async {
+                    self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, self.deadline(), body).await
+                };
                 match job.batch(delete).await {
                     Ok((part, _)) if hibernated_regions::is_at_or_past_end(&part.end, range) => return,
                     Ok((part, _)) => rest.start = part.end,

@@ -22,8 +22,8 @@ use super::{
     Client,
     active_timestamps::TimestampGuard,
     backoff::{Backoff, FIRST_ATTEMPT_TIMEOUT},
-    locks::resolver::{RESOLVE_BATCH_LOCKS, TxnOutcome},
-    read::{unexpected_key_error, wrong_answer},
+    locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
+    read::{unexpected_key_error, unexpected_response_error},
     route::Deadline,
 };
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
     error::KeyErrorClass,
     feed::{
         Change, FeedOptions, FeedQuery,
-        progress::{LeadershipCheck, Round},
+        progress::{FetchedChanges, HibernatedLeaderCheck},
     },
 };
 
@@ -43,31 +43,31 @@ const REBROADCAST_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of blocking transactions that one round asks about.
 const MAX_BLOCKING_TXNS_PER_ROUND: usize = 32;
 /// Maximum number of regions in which one round resolves the locks of a transaction.
-const MAX_RESOLVED_REGIONS: usize = 4;
+const MAX_REGIONS_RESOLVED_PER_TXN: usize = 4;
 
 /// One running step of the change feed. Until it is dropped, it holds back garbage collection at its `since`.
 pub struct ChangeScan {
     client: Client,
     /// The step between two rounds; `None` during a round.
-    step: Option<Box<FeedStep>>,
+    idle_reader: Option<Box<ChangeIntervalReader>>,
     /// The running round, which hands the step back.
-    round: Option<oneshot::Receiver<FinishedRound>>,
+    running_fetch: Option<oneshot::Receiver<FinishedFetch>>,
     _ts_guard: Option<TimestampGuard>,
 }
 
 /// A step after one of its rounds, with that round's outcome.
-type FinishedRound = (Box<FeedStep>, Result<(), Error>);
+type FinishedFetch = (Box<ChangeIntervalReader>, Result<(), Error>);
 
-struct FeedStep {
+struct ChangeIntervalReader {
     client: Client,
     /// The keys that are still pending, and the transactions that are out of the way.
-    query: FeedQuery,
+    remaining_query: FeedQuery,
     /// The changes that were read, and are not returned yet.
-    changes: Vec<Change>,
+    buffered_changes: Vec<Change>,
     /// Whether the last round has completed some keys.
-    has_advanced: bool,
+    has_made_progress: bool,
     /// When all stores were last asked, if they had no more to give.
-    stores_exhausted_at: Option<Instant>,
+    last_drained_broadcast_at: Option<Instant>,
     backoff: Backoff,
 }
 
@@ -80,16 +80,22 @@ impl Client {
     pub fn changes(&self, options: FeedOptions) -> ChangeScan {
         let FeedOptions { ranges, since, until, old_values } = options;
         let ranges = ranges.into_iter().filter(|_| since < until).collect();
-        let step = FeedStep {
+        let step = ChangeIntervalReader {
             client: self.clone(),
-            query: FeedQuery { ranges, since, until, old_values, bypassed_txns: Vec::new() },
-            changes: Vec::new(),
-            has_advanced: false,
-            stores_exhausted_at: None,
+            remaining_query: FeedQuery {
+                ranges,
+                since,
+                until,
+                wants_old_values: old_values,
+                bypassed_txns: Vec::new(),
+            },
+            buffered_changes: Vec::new(),
+            has_made_progress: false,
+            last_drained_broadcast_at: None,
             backoff: Backoff::LOCK,
         };
-        let in_use = (since != Timestamp::ZERO).then(|| self.inner.active_timestamps.begin(since));
-        ChangeScan { client: self.clone(), step: Some(Box::new(step)), round: None, _ts_guard: in_use }
+        let in_use = (since != Timestamp::ZERO).then(|| self.inner.active_timestamps.register(since));
+        ChangeScan { client: self.clone(), idle_reader: Some(Box::new(step)), running_fetch: None, _ts_guard: in_use }
     }
 
     /// Sends a request for all regions that `store` leads. The result is `None` if the store does not answer.
@@ -125,8 +131,8 @@ impl Client {
         };
 
         let mut requests = Vec::new();
-        for lock in locks.iter().take(MAX_RESOLVED_REGIONS) {
-            requests.push(self.resolve(lock, commit_ts, RESOLVE_BATCH_LOCKS, deadline).boxed());
+        for lock in locks.iter().take(MAX_REGIONS_RESOLVED_PER_TXN) {
+            requests.push(self.resolve_lock(lock, commit_ts, LOCKS_PER_RESOLVE_BATCH, deadline).boxed());
         }
         try_join_all(requests).await.map(|_| outcome)
     }
@@ -142,36 +148,37 @@ impl ChangeScan {
     pub async fn next_page(&mut self) -> Result<Option<Vec<Change>>, Error> {
         let mut deadline = self.client.deadline();
         loop {
-            if let Some(round) = &mut self.round {
+            if let Some(round) = &mut self.running_fetch {
                 let (step, outcome) = round.await.map_err(|_| Error::Unavailable("this node is stopping".into()))?;
-                if step.has_advanced {
+                if step.has_made_progress {
                     deadline = self.client.deadline();
                 }
-                self.step = Some(step);
-                self.round = None;
+                self.idle_reader = Some(step);
+                self.running_fetch = None;
                 outcome?;
             }
 
-            let changes = self.step.as_mut().map(|step| std::mem::take(&mut step.changes)).unwrap_or_default();
+            let changes =
+                self.idle_reader.as_mut().map(|step| std::mem::take(&mut step.buffered_changes)).unwrap_or_default();
             // The next round runs while the caller consumes these changes.
-            if let Some(step) = self.step.take_if(|step| !step.query.ranges.is_empty()) {
-                self.start_round(step, deadline);
+            if let Some(step) = self.idle_reader.take_if(|step| !step.remaining_query.ranges.is_empty()) {
+                self.start_fetch(step, deadline);
             }
 
             if !changes.is_empty() {
                 return Ok(Some(changes));
             }
-            if self.round.is_none() {
+            if self.running_fetch.is_none() {
                 return Ok(None);
             }
         }
     }
 
-    fn start_round(&mut self, mut step: Box<FeedStep>, deadline: Deadline) {
+    fn start_fetch(&mut self, mut step: Box<ChangeIntervalReader>, deadline: Deadline) {
         let (sender, receiver) = oneshot::channel();
-        self.round = Some(receiver);
+        self.running_fetch = Some(receiver);
         let task = async move {
-            let outcome = step.run_round(deadline).await;
+            let outcome = step.fetch_changes(deadline).await;
             // The send fails if the scan was dropped.
             let _ = sender.send((step, outcome));
         };
@@ -179,18 +186,18 @@ impl ChangeScan {
     }
 }
 
-impl FeedStep {
+impl ChangeIntervalReader {
     /// Reads more changes, from all stores or from one region, and deals with the locks that block the rest. Pauses if
     /// that brings no progress.
-    async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
-        self.has_advanced = false;
-        self.check_until_not_in_future().await?;
+    async fn fetch_changes(&mut self, deadline: Deadline) -> Result<(), Error> {
+        self.has_made_progress = false;
+        self.reject_future_end_ts().await?;
 
         let now = self.client.inner.clock.now();
-        let mut round = Round::default();
+        let mut round = FetchedChanges::default();
         // Once the stores have no more to give, the remaining keys are read region by region for a while.
         let broadcasts = self
-            .stores_exhausted_at
+            .last_drained_broadcast_at
             .is_none_or(|stores_exhausted_at| now.since(stores_exhausted_at) >= REBROADCAST_INTERVAL);
         let outcome = if broadcasts {
             self.read_from_stores(&mut round).await
@@ -198,30 +205,30 @@ impl FeedStep {
             self.read_from_region(&mut round, deadline).await
         };
         // The changes are kept even if the round has failed, because their keys are no longer pending.
-        self.changes.append(&mut round.changes);
+        self.buffered_changes.append(&mut round.changes);
         outcome?;
 
         if broadcasts {
-            let has_more = round.has_more && (round.has_advanced || !round.locks.is_empty());
-            self.stores_exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
+            let has_more = round.has_more && (round.has_made_progress || !round.blocking_locks_by_txn.is_empty());
+            self.last_drained_broadcast_at = (!has_more).then(|| self.client.inner.clock.now());
         }
 
         let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
-        self.has_advanced = round.has_advanced;
-        if round.has_advanced {
+        self.has_made_progress = round.has_made_progress;
+        if round.has_made_progress {
             self.backoff = Backoff::LOCK;
         // Without progress, wait. But after a broadcast that has met no lock, the next round asks a region at once.
-        } else if !is_cleared && (!broadcasts || !round.locks.is_empty()) {
-            let owner = round.locks.keys().next().copied().unwrap_or_default();
+        } else if !is_cleared && (!broadcasts || !round.blocking_locks_by_txn.is_empty()) {
+            let owner = round.blocking_locks_by_txn.keys().next().copied().unwrap_or_default();
             let reason = format!("the change feed waits for the locks of transaction {owner}");
-            self.client.pause(&mut self.backoff, Duration::ZERO, deadline, &reason).await?;
+            self.client.back_off(&mut self.backoff, Duration::ZERO, deadline, &reason).await?;
         }
         Ok(())
     }
 
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
-    async fn check_until_not_in_future(&self) -> Result<(), Error> {
-        let until = self.query.until;
+    async fn reject_future_end_ts(&self) -> Result<(), Error> {
+        let until = self.remaining_query.until;
         let recent = self.client.inner.recent_ts.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         if until > now {
@@ -231,26 +238,26 @@ impl FeedStep {
     }
 
     /// Asks all stores, and waits until each pending key has a leader's answer, or all stores have answered.
-    async fn read_from_stores(&mut self, round: &mut Round) -> Result<(), Error> {
+    async fn read_from_stores(&mut self, round: &mut FetchedChanges) -> Result<(), Error> {
         let mut stores = self.client.cached_store_ids(STORE_LIST_MAX_AGE).await?;
         // This node's own store reads within the call, so the other requests must be sent first.
         let local = self.client.local_store();
         stores.sort_by_key(|store| Some(*store) == local);
 
-        let request = FeedRequest::from(&self.query);
+        let request = FeedRequest::from(&self.remaining_query);
         let mut calls = FuturesUnordered::new();
         calls.extend(stores.into_iter().map(|store| self.client.request_store_feed(store, request.clone())));
 
-        let mut unanswered = self.query.ranges.clone();
+        let mut unanswered = self.remaining_query.ranges.clone();
         // A store's pages count only once its leadership of their region is confirmed.
-        let mut leaders = LeadershipCheck::default();
+        let mut leaders = HibernatedLeaderCheck::default();
         while !unanswered.is_empty()
             && let Some(answer) = calls.next().await
         {
             let Some((store, response)) = answer else { continue };
             for page in leaders.add_response(store, fail_on_key_error(response)?) {
                 unanswered.remove(&KeyRange::from(page.range.clone().unwrap_or_default()));
-                round.accept(page, &mut self.query.ranges);
+                round.add_page(page, &mut self.remaining_query.ranges);
             }
         }
 
@@ -262,38 +269,38 @@ impl FeedStep {
     }
 
     /// Asks the leader of the first pending key.
-    async fn read_from_region(&mut self, round: &mut Round, deadline: Deadline) -> Result<(), Error> {
-        let Some(first) = self.query.ranges.iter().next() else { return Ok(()) };
-        let request = FeedRequest::from(&self.query);
+    async fn read_from_region(&mut self, round: &mut FetchedChanges, deadline: Deadline) -> Result<(), Error> {
+        let Some(first) = self.remaining_query.ranges.iter().next() else { return Ok(()) };
+        let request = FeedRequest::from(&self.remaining_query);
         let (_, reply) = self.client.call(&first.start, deadline, || Body::Feed(request.clone())).await?;
         let Some(kv_response::Body::Feed(response)) = reply.response.body else {
-            return Err(wrong_answer("change feed"));
+            return Err(unexpected_response_error("change feed"));
         };
 
         for page in fail_on_key_error(response)?.pages {
-            round.accept(page, &mut self.query.ranges);
+            round.add_page(page, &mut self.remaining_query.ranges);
         }
         Ok(())
     }
 
     /// Gets the round's blocking locks out of the way, unless their transactions are still committing. Returns whether
     /// that has succeeded for any of them.
-    async fn resolve_blocking_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
-        let until = self.query.until;
+    async fn resolve_blocking_locks(&mut self, round: &FetchedChanges, deadline: Deadline) -> Result<bool, Error> {
+        let until = self.remaining_query.until;
         let mut requests = Vec::new();
-        for locks in round.locks.values().take(MAX_BLOCKING_TXNS_PER_ROUND) {
+        for locks in round.blocking_locks_by_txn.values().take(MAX_BLOCKING_TXNS_PER_ROUND) {
             requests.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
         }
         let outcomes = try_join_all(requests).await?;
 
         let mut is_cleared = false;
-        for (owner, outcome) in round.locks.keys().zip(outcomes) {
+        for (owner, outcome) in round.blocking_locks_by_txn.keys().zip(outcomes) {
             match outcome {
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => continue,
                 // The commit belongs to this step. Its locks were resolved, so the next round reads its versions.
                 TxnOutcome::Committed(commit_ts) if commit_ts <= until => {}
                 TxnOutcome::Committed(_) | TxnOutcome::RolledBack | TxnOutcome::Above => {
-                    self.query.bypassed_txns.push(*owner)
+                    self.remaining_query.bypassed_txns.push(*owner)
                 }
             }
             is_cleared = true;

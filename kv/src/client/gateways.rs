@@ -13,14 +13,14 @@ use proto::{
     },
 };
 
-use super::{Client, read::wrong_answer};
+use super::{Client, read::unexpected_response_error};
 use crate::{
     Error,
     jobs::{Job, supersedes},
 };
 
 /// A store that has not answered within this time is treated as down.
-const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long table lock requests use a cached list of stores. A request may miss a node that has just joined, but the
 /// list expires before the request is retried.
@@ -29,7 +29,7 @@ const STORE_LIST_MAX_AGE: Duration = Duration::from_millis(150);
 fn into_gateway_responses(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
     let answer = |(_, answer)| match answer {
         kv_response::Body::Gateway(answer) => Ok(answer),
-        _ => Err(wrong_answer("request to gateways")),
+        _ => Err(unexpected_response_error("request to gateways")),
     };
     answers.into_iter().map(answer).collect()
 }
@@ -41,7 +41,10 @@ fn is_restart_ack(answer: &kv_response::Body) -> bool {
 impl Client {
     /// Sends the same request to all stores in parallel, and returns the responses. Stores that do not answer are left
     /// out.
-    pub(crate) async fn broadcast(&self, body: kv_request::Body) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
+    pub(crate) async fn broadcast_to_stores(
+        &self,
+        body: kv_request::Body,
+    ) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
         Ok(self.send_to_stores(self.store_ids().await?, body).await)
     }
 
@@ -49,13 +52,13 @@ impl Client {
         let requested_at = self.inner.clock.now();
         let stores = self.inner.pd.stores().await?.into_iter();
         let stores = Vec::from_iter(stores.filter_map(|StoreStatus { store, .. }| Some(StoreId(store?.id))));
-        *self.inner.stores.lock() = Some((stores.clone(), requested_at));
+        *self.inner.cached_store_ids.lock() = Some((stores.clone(), requested_at));
         Ok(stores)
     }
 
     /// Returns the ids of the cluster's stores, from a list that is at most `age` old.
     pub(super) async fn cached_store_ids(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
-        let known_stores = self.inner.stores.lock().clone();
+        let known_stores = self.inner.cached_store_ids.lock().clone();
         match known_stores.filter(|(_, fetched_at)| self.inner.clock.now().since(*fetched_at) < age) {
             Some((stores, _)) => Ok(stores),
             None => self.store_ids().await,
@@ -77,7 +80,8 @@ impl Client {
         body: kv_request::Body,
     ) -> Vec<(StoreId, kv_response::Body)> {
         let call_store = |store| {
-            let header = RequestHeader { deadline_ms: STORE_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
+            let header =
+                RequestHeader { deadline_ms: STORE_RESPONSE_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
             let request = KvRequest { header: Some(header), body: Some(body.clone()) };
             async move { (store, self.inner.rpc.call(store, request).await) }
         };
@@ -99,7 +103,7 @@ impl Client {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();
 
-        let answers = self.broadcast(kv_request::Body::Outlive(OutliveRequest {})).await?;
+        let answers = self.broadcast_to_stores(kv_request::Body::Outlive(OutliveRequest {})).await?;
         let reports_outlived =
             |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_restart_ack(answer));
         Ok(members.iter().all(reports_outlived))
@@ -108,10 +112,10 @@ impl Client {
     /// Returns the SQL sessions and their table use for each node that answers.
     pub async fn gateways(&self) -> Result<Vec<(StoreId, GatewayResponse)>, Error> {
         let list = gateway_request::Body::ListSessions(ListSessionsRequest {});
-        let answers = self.broadcast(kv_request::Body::Gateway(GatewayRequest { body: Some(list) })).await?;
+        let answers = self.broadcast_to_stores(kv_request::Body::Gateway(GatewayRequest { body: Some(list) })).await?;
         let gateway = |(store, answer)| match answer {
             kv_response::Body::Gateway(answer) => Ok((store, answer)),
-            _ => Err(wrong_answer("session list")),
+            _ => Err(unexpected_response_error("session list")),
         };
         answers.into_iter().map(gateway).collect()
     }
@@ -120,7 +124,7 @@ impl Client {
     /// answering node has the session.
     pub async fn signal(&self, signal: SignalRequest) -> Result<bool, Error> {
         let request = GatewayRequest { body: Some(gateway_request::Body::Signal(signal)) };
-        let answers = self.broadcast(kv_request::Body::Gateway(request)).await?;
+        let answers = self.broadcast_to_stores(kv_request::Body::Gateway(request)).await?;
         Ok(answers.iter().any(|(_, answer)| matches!(answer, kv_response::Body::Gateway(answer) if answer.signalled)))
     }
 
@@ -131,7 +135,9 @@ impl Client {
 
     /// Sends a request to all gateways, and returns the responses that arrive.
     pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        into_gateway_responses(self.broadcast(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
+        into_gateway_responses(
+            self.broadcast_to_stores(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?,
+        )
     }
 
     /// Starts a background job on `key`, unless another node runs the same job, or has completed it less than
@@ -143,7 +149,7 @@ impl Client {
 
         let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
         if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes(other, &status, interval)) {
-            job.withdraw();
+            job.remove_without_history();
             return None;
         }
         Some(job)
@@ -157,7 +163,7 @@ impl Client {
     /// Tells all gateways that there are new NOTIFY messages for their listening sessions.
     pub async fn poke_listeners(&self) -> Result<(), Error> {
         let poke = GatewayRequest { body: Some(gateway_request::Body::Poke(PokeRequest {})) };
-        self.broadcast(kv_request::Body::Gateway(poke)).await.map(|_| ())
+        self.broadcast_to_stores(kv_request::Body::Gateway(poke)).await.map(|_| ())
     }
 
     /// The store of this client's own node, if it has one.

@@ -16,18 +16,18 @@ impl Client {
     /// `safe_point`. Regions of stores that do not answer are not included.
     pub(super) async fn lock_free_hibernated_ranges(&self, safe_point: Timestamp) -> Result<Vec<KeyRange>, Error> {
         let request = SleepersRequest { started_before: safe_point.0 };
-        let answers = self.broadcast(kv_request::Body::Sleepers(request)).await?;
+        let answers = self.broadcast_to_stores(kv_request::Body::Sleepers(request)).await?;
         let reports = answers.into_iter().filter_map(|(store, answer)| match answer {
             kv_response::Body::Sleepers(answer) => Some((store, answer)),
             _ => None,
         });
-        Ok(confirmed_ranges(&reports.collect::<Vec<_>>()))
+        Ok(quorum_confirmed_ranges(&reports.collect::<Vec<_>>()))
     }
 }
 
 /// Returns the ranges of the hibernating regions that certainly have no old locks. A leader's report counts only if a
 /// majority of the voters is still in its term, so that no other leader can have been elected. Pure logic, without I/O.
-fn confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
+fn quorum_confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     let mut terms = BTreeMap::new();
     for (store, answer) in answers {
         for replica in &answer.terms {
@@ -90,19 +90,19 @@ mod tests {
     #[test]
     fn a_sleeper_needs_most_of_its_voters_in_its_term() {
         let sleeper = || store(1, &[(7, 5)], vec![clear(7, 5, "a", "b")]);
-        assert_eq!(confirmed_ranges(&[sleeper(), store(2, &[(7, 5)], vec![])]), [range("a", "b")]);
+        assert_eq!(quorum_confirmed_ranges(&[sleeper(), store(2, &[(7, 5)], vec![])]), [range("a", "b")]);
         assert_eq!(
-            confirmed_ranges(&[sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 5)], vec![])]),
+            quorum_confirmed_ranges(&[sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 5)], vec![])]),
             [range("a", "b")]
         );
-        assert!(confirmed_ranges(&[sleeper()]).is_empty(), "its own word is not enough");
+        assert!(quorum_confirmed_ranges(&[sleeper()]).is_empty(), "its own word is not enough");
         assert!(
-            confirmed_ranges(&[sleeper(), store(4, &[(7, 5)], vec![])]).is_empty(),
+            quorum_confirmed_ranges(&[sleeper(), store(4, &[(7, 5)], vec![])]).is_empty(),
             "a learner's store says nothing"
         );
         let elected = [sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 6)], vec![])];
-        assert!(confirmed_ranges(&elected).is_empty(), "somebody else was elected while it slept");
-        assert!(confirmed_ranges(&[sleeper(), store(2, &[(8, 5)], vec![])]).is_empty(), "another region");
+        assert!(quorum_confirmed_ranges(&elected).is_empty(), "somebody else was elected while it slept");
+        assert!(quorum_confirmed_ranges(&[sleeper(), store(2, &[(8, 5)], vec![])]).is_empty(), "another region");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::{
     backoff::Backoff,
     commit::MAX_REQUEST_BYTES,
     locks::resolver::LockResolveState,
-    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
 };
 use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
@@ -22,9 +22,9 @@ use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 /// another.
 const MAX_PARALLEL_REQUESTS: usize = 2;
 /// Maximum bytes of rows in one load request. The SST file built from them then fits into a Raft proposal uncompressed.
-const REQUEST_BYTES: usize = 6 << 20;
+const MAX_LOAD_REQUEST_BYTES: usize = 6 << 20;
 /// The pause between two requests that ask whether a graph of a vector index is built.
-const GRAPH_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const VECTOR_GRAPH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Txn {
     /// Bulk-loads `run` at this transaction's snapshot `ts`, so that the transaction can read the rows at once; see
@@ -46,13 +46,13 @@ impl Client {
     pub async fn load(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let bytes = run.bytes().len();
         // Split into equal parts, so that no small remainder is left.
-        let part_bytes = bytes.div_ceil(bytes.div_ceil(REQUEST_BYTES).max(1));
+        let part_bytes = bytes.div_ceil(bytes.div_ceil(MAX_LOAD_REQUEST_BYTES).max(1));
 
         let mut requests = Vec::new();
         while run.first_key().is_some() {
-            let limit = if run.bytes().len() <= REQUEST_BYTES { REQUEST_BYTES } else { part_bytes };
+            let limit = if run.bytes().len() <= MAX_LOAD_REQUEST_BYTES { MAX_LOAD_REQUEST_BYTES } else { part_bytes };
             let (part, rest) = run.split(|_, bytes| bytes <= limit);
-            requests.push(self.load_part(ts, part, distinct).boxed());
+            requests.push(self.load_sorted_run(ts, part, distinct).boxed());
             run = rest;
         }
         stream::iter(requests).buffer_unordered(MAX_PARALLEL_REQUESTS).try_collect::<()>().await
@@ -125,7 +125,7 @@ impl Client {
             if !scan.nearest(search).start_graph_builds().await? {
                 return Ok(());
             }
-            self.inner.clock.sleep(GRAPH_POLL_INTERVAL).await;
+            self.inner.clock.sleep(VECTOR_GRAPH_POLL_INTERVAL).await;
         }
     }
 
@@ -141,7 +141,7 @@ impl Client {
         let scan = ScanRequest { range: Some((&range).into()), nearest, ..ScanRequest::default() };
         // A search for no entries starts the build. Its row count is above zero while the graph is not ready.
         while self.scan_on_store(store, region, scan.clone()).await?.rows > 0 {
-            self.inner.clock.sleep(GRAPH_POLL_INTERVAL).await;
+            self.inner.clock.sleep(VECTOR_GRAPH_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -157,7 +157,8 @@ impl Client {
         let deadline = self.deadline();
         let route = Route { region: Arc::clone(region), store, known_leader: false };
         loop {
-            let request = self.request(&route, Body::Scan(scan.clone()), self.remaining(deadline), ReadSource::Nearest);
+            let request =
+                self.build_request(&route, Body::Scan(scan.clone()), self.time_until(deadline), ReadSource::Nearest);
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
 
@@ -165,11 +166,11 @@ impl Client {
                 // Retry: the followers of a new region refuse reads until their leader has published a timestamp for
                 // follower reads.
                 (Some(error), _) if matches!(error.kind, Some(region_error::Kind::NotLeader(_))) => {
-                    self.pause(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
+                    self.back_off(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
                 }
                 (Some(error), _) => return Err(Error::Unavailable(error.to_string())),
                 (None, Some(kv_response::Body::Scan(page))) => return Ok(page),
-                (None, _) => return Err(wrong_answer("scan")),
+                (None, _) => return Err(unexpected_response_error("scan")),
             }
         }
     }
@@ -186,7 +187,7 @@ impl Client {
     }
 
     /// Loads `run` with one request to each region that it has keys in.
-    async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
+    async fn load_sorted_run(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         let mut deadline = self.deadline();
         let mut lock_wait = LockResolveState::for_keys();
@@ -204,8 +205,10 @@ impl Client {
                 deadline = self.renew_deadline(deadline, &attempt, &backoff);
             }
 
-            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
-            let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
+            let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(kv_response::Body::Load(response)) = reply.response.body else {
+                return Err(unexpected_response_error("load"));
+            };
 
             match response.error.map(KeyErrorClass::from) {
                 None => {
@@ -213,7 +216,7 @@ impl Client {
                     backoff = Backoff::ROUTING;
                     deadline = self.deadline();
                 }
-                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }

@@ -45,7 +45,7 @@ use raftstore::Instant;
 
 use self::{
     locks::lock_heartbeat::LockHeartbeat, read::follower_read::ReadSource, serializable::conflicts::ConflictTracker,
-    speculation::single_row::HotRows,
+    speculation::single_row::ContendedRows,
 };
 use crate::{
     Clock, Error, JobScheduler, Pd, Rpc, Spawn,
@@ -142,9 +142,9 @@ type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 /// What the stores have last reported in their responses, for use in later prewrites and reads.
 #[derive(Default)]
 struct StoreReports {
-    newest_reads: Mutex<Arc<StoreReadCounts>>,
-    clocks: Mutex<locks::lock_leases::StoreClocks>,
-    speculation: Mutex<speculation::SpeculationHistory>,
+    read_counts: Mutex<Arc<StoreReadCounts>>,
+    clock_readings: Mutex<locks::lock_leases::StoreClockReadings>,
+    speculation_history: Mutex<speculation::SpeculationHistory>,
     read_leases: read::leases::ReadLeases,
 }
 
@@ -153,7 +153,7 @@ struct StoreReports {
 pub struct Client {
     inner: Arc<Inner>,
     /// If set, counts the requests sent through this clone of the client, for EXPLAIN ANALYZE.
-    trips: Option<RoundTrips>,
+    round_trips: Option<RoundTrips>,
 }
 
 struct Inner {
@@ -161,18 +161,18 @@ struct Inner {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     spawner: Arc<dyn Spawn>,
-    regions: RwLock<RegionMap>,
+    region_map: RwLock<RegionMap>,
     jitter: Jitter,
     lock_heartbeat: LockHeartbeat,
     active_timestamps: Arc<ActiveTimestamps>,
-    conflicts: Arc<ConflictTracker>,
+    conflict_tracker: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent_ts: Mutex<(Timestamp, Instant)>,
     store_reports: StoreReports,
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
-    stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
-    hot_rows: HotRows,
-    jobs: Arc<JobScheduler>,
+    cached_store_ids: Mutex<Option<(Vec<StoreId>, Instant)>>,
+    hot_rows: ContendedRows,
+    job_scheduler: Arc<JobScheduler>,
     config: ClientConfig,
 }
 
@@ -202,31 +202,31 @@ impl Client {
         config: ClientConfig,
     ) -> Self {
         let inner = Inner {
-            jobs: JobScheduler::new(Arc::clone(&clock)),
+            job_scheduler: JobScheduler::new(Arc::clone(&clock)),
             rpc,
             pd,
             clock,
             spawner,
-            regions: RwLock::default(),
+            region_map: RwLock::default(),
             jitter: Jitter::new(config.seed),
             lock_heartbeat: LockHeartbeat::default(),
             active_timestamps: Arc::default(),
-            conflicts: Arc::default(),
+            conflict_tracker: Arc::default(),
             recent_ts: Mutex::default(),
             store_reports: StoreReports::default(),
-            stores: Mutex::default(),
-            hot_rows: HotRows::default(),
+            cached_store_ids: Mutex::default(),
+            hot_rows: ContendedRows::default(),
             config,
         };
-        Client { inner: Arc::new(inner), trips: None }
+        Client { inner: Arc::new(inner), round_trips: None }
     }
 
-    pub(crate) fn conflicts(&self) -> &Arc<ConflictTracker> {
-        &self.inner.conflicts
+    pub(crate) fn conflict_tracker(&self) -> &Arc<ConflictTracker> {
+        &self.inner.conflict_tracker
     }
 
     fn speculation_history(&self) -> parking_lot::MutexGuard<'_, speculation::SpeculationHistory> {
-        self.inner.store_reports.speculation.lock()
+        self.inner.store_reports.speculation_history.lock()
     }
 
     pub(crate) fn has_planted_bug(&self, bug: Planted) -> bool {
@@ -272,7 +272,7 @@ impl Client {
             // The registration fails if the conflict tracker has already evicted concurrent writes. A newer start
             // timestamp avoids that.
             if let Some(reads) = serializable::tracked_reads::TrackedReads::register(self.clone(), txn.start_ts()) {
-                txn.inner.state.lock().reads = Some(reads);
+                txn.inner.state.lock().tracked_reads = Some(reads);
                 return Ok(txn);
             }
         }
@@ -319,13 +319,13 @@ impl Client {
 
     /// Returns whether the cached route of `key` leads to another node's store.
     pub fn is_remote(&self, key: &[u8]) -> bool {
-        self.inner.regions.read().locate(key).is_some_and(|route| Some(route.store) != self.inner.rpc.local_store())
+        self.inner.region_map.read().locate(key).is_some_and(|route| Some(route.store) != self.inner.rpc.local_store())
     }
 
     /// Returns whether one of the first few cached routes of `range` leads to another node's store.
     pub fn is_partly_remote(&self, range: &KeyRange) -> bool {
         const MAX_ROUTES: usize = 16;
-        let regions = self.inner.regions.read();
+        let regions = self.inner.region_map.read();
         regions.routes_in(range).take(MAX_ROUTES).any(|route| Some(route.store) != self.inner.rpc.local_store())
     }
 
@@ -336,13 +336,13 @@ impl Client {
 
     /// The scheduler of this node's background work.
     pub fn jobs(&self) -> &Arc<JobScheduler> {
-        &self.inner.jobs
+        &self.inner.job_scheduler
     }
 
     /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
     /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
     pub(crate) fn store_read_counts(&self) -> Arc<StoreReadCounts> {
-        self.inner.store_reports.newest_reads.lock().clone()
+        self.inner.store_reports.read_counts.lock().clone()
     }
 
     /// Returns a timestamp above every one that PD issued before the call.
@@ -353,7 +353,7 @@ impl Client {
         let mut recent = self.inner.recent_ts.lock();
         // After a restart, the first timestamp tells the conflict tracker how recent its forgotten reads can be.
         if recent.0 == Timestamp::ZERO {
-            self.inner.conflicts.note_first_timestamp(ts);
+            self.inner.conflict_tracker.note_first_timestamp(ts);
         }
         if ts > recent.0 {
             *recent = (ts, requested_at);
@@ -384,7 +384,7 @@ mod tests {
             epoch: Epoch { conf_ver: 1, version: 0 },
             peers: vec![Peer { id: PeerId(9), store: StoreId(1), role: PeerRole::Voter }],
         };
-        client.inner.regions.write().learn(before, None, Term(1));
+        client.inner.region_map.write().learn(before, None, Term(1));
 
         let parts = client.regions(&KeyRange::new("a", "n")).await.unwrap();
         let parts: Vec<_> = parts.into_iter().map(|route| (route.region.id.0, route.part)).collect();

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   borders      a          g                 p
-//!   by_start     ├─ r2 ─────┼─ r5 ────────────┼─ (unknown: ask PD)
+//!   regions      ├─ r2 ─────┼─ r5 ────────────┼─ (unknown: ask PD)
 //!   leader         store 1    unknown: try the voters in turn
 //! ```
 
@@ -53,8 +53,8 @@ struct CachedRegion {
     term: Term,
     /// Which voter to guess next while no leader is known.
     next_voter_index: usize,
-    /// Consecutive attempts that found no leader. After `ROUNDS_BEFORE_PD_LOOKUP` rounds over the peers, the entry is
-    /// dropped and PD is asked.
+    /// Consecutive attempts that found no leader. After `PEER_PASSES_BEFORE_PD_LOOKUP` rounds over the peers, the entry
+    /// is dropped and PD is asked.
     leader_misses: usize,
     /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
     unresponsive_store: Option<UnresponsiveStore>,
@@ -70,13 +70,15 @@ impl CachedRegion {
     fn route(&self) -> Option<Route> {
         let (store, known_leader) = match self.leader {
             Some(store) => (store, true),
-            None => (self.candidates().nth(self.next_voter_index % self.candidates().count().max(1))?, false),
+            None => {
+                (self.leader_candidates().nth(self.next_voter_index % self.leader_candidates().count().max(1))?, false)
+            }
         };
         Some(Route { region: self.region.clone(), store, known_leader })
     }
 
     /// Returns the stores that may lead, in order. The unresponsive store is left out unless it is the only voter.
-    fn candidates(&self) -> impl Iterator<Item = StoreId> {
+    fn leader_candidates(&self) -> impl Iterator<Item = StoreId> {
         let voters = || self.region.peers.iter().filter(|p| p.role != PeerRole::Learner).map(|p| p.store);
         let unresponsive = self.unresponsive_store.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
         voters().filter(move |&store| Some(store) != unresponsive)
@@ -89,19 +91,21 @@ impl CachedRegion {
 const LEADER_HINTS_TO_IGNORE: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
-const ROUNDS_BEFORE_PD_LOOKUP: usize = 2;
+const PEER_PASSES_BEFORE_PD_LOOKUP: usize = 2;
 
 /// The cache of regions and their leaders.
 #[derive(Default)]
 pub struct RegionMap {
-    by_start: BTreeMap<Bytes, CachedRegion>,
+    regions_by_start: BTreeMap<Bytes, CachedRegion>,
 }
 
 impl RegionMap {
     /// The region that holds `key`.
     pub fn locate(&self, key: &[u8]) -> Option<Route> {
-        let (_, entry) =
-            self.by_start.range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(key))).next_back()?;
+        let (_, entry) = self
+            .regions_by_start
+            .range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(key)))
+            .next_back()?;
         if entry.region.range.contains(key) { entry.route() } else { None }
     }
 
@@ -109,9 +113,11 @@ impl RegionMap {
     /// last region.
     pub fn locate_before(&self, end: &[u8]) -> Option<Route> {
         let (_, entry) = if end.is_empty() {
-            self.by_start.iter().next_back()?
+            self.regions_by_start.iter().next_back()?
         } else {
-            self.by_start.range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Excluded(end))).next_back()?
+            self.regions_by_start
+                .range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Excluded(end)))
+                .next_back()?
         };
 
         let region_end = &entry.region.range.end;
@@ -121,8 +127,9 @@ impl RegionMap {
 
     /// Returns the cached regions that overlap `range`, in key order.
     pub fn routes_in(&self, range: &KeyRange) -> impl Iterator<Item = Route> {
-        let later =
-            self.by_start.range::<Bytes, _>((std::ops::Bound::Excluded(&range.start), std::ops::Bound::Unbounded));
+        let later = self
+            .regions_by_start
+            .range::<Bytes, _>((std::ops::Bound::Excluded(&range.start), std::ops::Bound::Unbounded));
         let inside = later.take_while(move |(start, _)| range.contains(start));
         self.locate(&range.start).into_iter().chain(inside.filter_map(|(_, entry)| entry.route()))
     }
@@ -131,7 +138,7 @@ impl RegionMap {
     /// known, is the leader in `term`.
     pub fn learn(&mut self, region: Region, leader: Option<StoreId>, term: Term) {
         let overlapping: Vec<Bytes> = self
-            .by_start
+            .regions_by_start
             .iter()
             .filter(|(_, entry)| entry.region.range.intersect(&region.range).is_some())
             .map(|(start, _)| start.clone())
@@ -139,7 +146,7 @@ impl RegionMap {
 
         let mut leadership = (leader, term, 0);
         for start in &overlapping {
-            let old = &self.by_start[start];
+            let old = &self.regions_by_start[start];
             let is_same_region = old.region.id == region.id;
             let is_outdated = old.region.epoch.version > region.epoch.version
                 || (is_same_region && old.region.epoch.conf_ver > region.epoch.conf_ver);
@@ -155,14 +162,14 @@ impl RegionMap {
 
         let mut unresponsive_store = None;
         for start in overlapping {
-            let old = self.by_start.remove(&start);
+            let old = self.regions_by_start.remove(&start);
             unresponsive_store = old.filter(|old| old.region.id == region.id).and_then(|old| old.unresponsive_store);
         }
 
         let (leader, term, next_voter_index) = leadership;
         let region = Arc::new(region);
         let entry = CachedRegion { region, leader, term, next_voter_index, leader_misses: 0, unresponsive_store };
-        self.by_start.insert(entry.region.range.start.clone(), entry);
+        self.regions_by_start.insert(entry.region.range.start.clone(), entry);
     }
 
     /// Records a successful response: the store of `route` is the leader.
@@ -188,7 +195,7 @@ impl RegionMap {
     /// Records that `key` has become a region boundary. A cached region that reaches across it is removed.
     pub fn on_split(&mut self, key: &[u8]) {
         if let Some(route) = self.locate(key).filter(|route| route.region.range.start[..] != *key) {
-            self.forget(&route);
+            self.invalidate_region(&route);
         }
     }
 
@@ -203,7 +210,7 @@ impl RegionMap {
                 self.follow_leader_hint(route, leader.store, Term(not_leader.term))
             }
             Some(Kind::EpochMismatch(mismatch)) => {
-                self.forget(route);
+                self.invalidate_region(route);
                 // The store has sent its current regions. It is taken for their leader, in an unknown term (0).
                 for region in mismatch.regions.iter().cloned().filter_map(|r| Region::try_from(r).ok()) {
                     let leader = region.peer_on(route.store).map(|p| p.store);
@@ -218,7 +225,7 @@ impl RegionMap {
                 if has_changed { RetryDecision::Retry } else { RetryDecision::Pause(0) }
             }
             Some(Kind::KeyNotInRegion(_)) => {
-                self.forget(route);
+                self.invalidate_region(route);
                 RetryDecision::Pause(0)
             }
             Some(Kind::RegionNotFound(_)) => {
@@ -236,11 +243,11 @@ impl RegionMap {
 
     /// Returns each cached region with its leader and term, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<Region>, Option<StoreId>, Term)> {
-        self.by_start.values().map(|e| (&e.region, e.leader, e.term))
+        self.regions_by_start.values().map(|e| (&e.region, e.leader, e.term))
     }
 
     fn entry_of(&mut self, route: &Route) -> Option<&mut CachedRegion> {
-        self.by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
+        self.regions_by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
     }
 
     /// Follows the hint of the store of `route` that `leader` leads in `term`, unless the hint cannot be trusted.
@@ -282,20 +289,20 @@ impl RegionMap {
 
         entry.leader = None;
         entry.leader_misses += 1;
-        let candidates: Vec<StoreId> = entry.candidates().collect();
+        let candidates: Vec<StoreId> = entry.leader_candidates().collect();
         let position = candidates.iter().position(|&store| store == route.store);
         let next = position.map_or(entry.next_voter_index, |position| position + 1);
         entry.next_voter_index = next % candidates.len().max(1);
 
         // The cached peers may be outdated. Without the entry, the next request asks PD.
-        if entry.leader_misses >= ROUNDS_BEFORE_PD_LOOKUP * entry.region.peers.len().max(1) {
-            self.forget(route);
+        if entry.leader_misses >= PEER_PASSES_BEFORE_PD_LOOKUP * entry.region.peers.len().max(1) {
+            self.invalidate_region(route);
         }
     }
 
-    fn forget(&mut self, route: &Route) {
+    fn invalidate_region(&mut self, route: &Route) {
         if self.entry_of(route).is_some() {
-            self.by_start.remove(&route.region.range.start);
+            self.regions_by_start.remove(&route.region.range.start);
         }
     }
 }

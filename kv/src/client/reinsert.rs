@@ -15,24 +15,24 @@ use crate::Error;
 /// Maximum bytes of the keys that one transaction re-inserts after a concurrent delete, including their old values. A
 /// limit is needed because they cannot be spilled to the stores.
 const MAX_REINSERTED_BYTES: usize = 32 << 20;
-/// Approximate memory overhead of one entry of `Reinsertions`, in bytes, in addition to its key and value.
-const KEY_OVERHEAD: usize = 128;
+/// Approximate memory overhead of one entry of `ReinsertedKeys`, in bytes, in addition to its key and value.
+const KEY_OVERHEAD_BYTES: usize = 128;
 
 /// The keys that this transaction inserts, and that a concurrent transaction has deleted after this transaction's
 /// snapshot was taken.
 #[derive(Default)]
-pub(crate) struct Reinsertions {
+pub(crate) struct ReinsertedKeys {
     /// For each key: when it was deleted, and its value in the snapshot.
     keys: BTreeMap<Bytes, (Timestamp, Option<Bytes>)>,
     bytes: usize,
 }
 
-impl Reinsertions {
+impl ReinsertedKeys {
     pub(super) fn contains_key(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
 
-    fn visible_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (Bytes, Timestamp, Bytes)> {
+    fn snapshot_rows_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (Bytes, Timestamp, Bytes)> {
         let keys = self.keys.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
         keys.filter_map(|(key, (deleted_at, value))| Some((key.clone(), *deleted_at, value.clone()?)))
     }
@@ -85,7 +85,7 @@ impl Txn {
         for (key, deleted_at) in deleted_keys {
             let value =
                 old_rows.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|index| old_rows[index].value.clone());
-            reinserted.bytes += KEY_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
+            reinserted.bytes += KEY_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
             if reinserted.bytes > MAX_REINSERTED_BYTES {
                 return Err(Error::Conflict { key });
             }
@@ -102,7 +102,7 @@ impl Txn {
     /// Returns the keys in `range` that this transaction has inserted after a concurrent transaction deleted them, in
     /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
-        let keys = Vec::from_iter(self.state()?.reinserted_keys.visible_in(range));
+        let keys = Vec::from_iter(self.state()?.reinserted_keys.snapshot_rows_in(range));
         let mut reinserted = Vec::new();
         for (key, deleted_at, deleted) in keys {
             let own_value = match self.own(&key) {

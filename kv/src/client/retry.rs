@@ -15,15 +15,15 @@ pub(crate) struct TxnRetryState {
 
 impl Client {
     /// Returns the retry state for a transaction that begins now.
-    pub(crate) fn retry(&self) -> TxnRetryState {
+    pub(crate) fn new_retry_state(&self) -> TxnRetryState {
         TxnRetryState { client: self.clone(), backoff: Backoff::LOCK, deadline: self.deadline() }
     }
 }
 
 impl TxnRetryState {
     /// Pauses before the transaction's next attempt. Returns `error` if no time is left for one.
-    pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
-        let paused = self.client.pause(&mut self.backoff, Duration::ZERO, self.deadline, "").await;
+    pub(crate) async fn back_off(&mut self, error: Error) -> Result<(), Error> {
+        let paused = self.client.back_off(&mut self.backoff, Duration::ZERO, self.deadline, "").await;
         paused.map_err(|_| error)
     }
 }

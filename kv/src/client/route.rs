@@ -43,17 +43,17 @@ impl Client {
         Deadline(self.inner.clock.now() + self.inner.config.operation_timeout)
     }
 
-    pub(crate) fn remaining(&self, deadline: Deadline) -> Duration {
+    pub(crate) fn time_until(&self, deadline: Deadline) -> Duration {
         deadline.0.since(self.inner.clock.now())
     }
 
     pub(crate) fn is_past_deadline(&self, deadline: Deadline) -> bool {
-        self.remaining(deadline) < MIN_TIME_BEFORE_DEADLINE
+        self.time_until(deadline) < MIN_TIME_BEFORE_DEADLINE
     }
 
     /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would
     /// pass.
-    pub(crate) async fn pause(
+    pub(crate) async fn back_off(
         &self,
         backoff: &mut Backoff,
         min_pause: Duration,
@@ -61,7 +61,7 @@ impl Client {
         reason: &str,
     ) -> Result<(), Error> {
         let pause = backoff.next_pause(&self.inner.jitter).max(min_pause);
-        if self.remaining(deadline) <= pause {
+        if self.time_until(deadline) <= pause {
             return Err(Error::Unavailable(format!(
                 "gave up after {:?}: {reason}",
                 self.inner.config.operation_timeout
@@ -75,35 +75,35 @@ impl Client {
     pub(crate) async fn locate(&self, key: &[u8], deadline: Deadline) -> Result<Route, Error> {
         let mut backoff = Backoff::ROUTING;
         loop {
-            if let Some(route) = self.inner.regions.read().locate(key) {
+            if let Some(route) = self.inner.region_map.read().locate(key) {
                 return Ok(route);
             }
 
             let status = self.inner.pd.region_of(key).await.map_err(|error| error.to_string());
             let reason = match status.and_then(|status| self.cache_region(status)) {
-                Ok(()) => match self.inner.regions.read().locate(key) {
+                Ok(()) => match self.inner.region_map.read().locate(key) {
                     Some(route) => return Ok(route),
                     // The cache has rejected PD's region as outdated: PD has not yet heard of a recent split.
                     None => "PD's picture of the region is older than this node's".to_string(),
                 },
                 Err(reason) => reason,
             };
-            self.pause(&mut backoff, Duration::ZERO, deadline, &reason).await?;
+            self.back_off(&mut backoff, Duration::ZERO, deadline, &reason).await?;
         }
     }
 
     /// Returns the region that holds the last keys of `range`.
-    pub(crate) async fn locate_before(&self, range: &KeyRange, deadline: Deadline) -> Result<Route, Error> {
+    pub(crate) async fn locate_range_end(&self, range: &KeyRange, deadline: Deadline) -> Result<Route, Error> {
         let mut backoff = Backoff::ROUTING;
         loop {
-            if let Some(route) = self.inner.regions.read().locate_before(&range.end) {
+            if let Some(route) = self.inner.region_map.read().locate_before(&range.end) {
                 return Ok(route);
             }
 
             self.cache_regions_of(range, &mut backoff, deadline).await?;
 
-            if self.inner.regions.read().locate_before(&range.end).is_none() {
-                self.pause(&mut backoff, Duration::ZERO, deadline, "PD knows no region for the range").await?;
+            if self.inner.region_map.read().locate_before(&range.end).is_none() {
+                self.back_off(&mut backoff, Duration::ZERO, deadline, "PD knows no region for the range").await?;
             }
         }
     }
@@ -117,7 +117,7 @@ impl Client {
             let statuses = match self.inner.pd.regions(&rest, REGIONS_PER_REQUEST).await {
                 Ok(statuses) => statuses,
                 Err(error) => {
-                    self.pause(backoff, Duration::ZERO, deadline, &error.to_string()).await?;
+                    self.back_off(backoff, Duration::ZERO, deadline, &error.to_string()).await?;
                     continue;
                 }
             };
@@ -137,7 +137,7 @@ impl Client {
 
     /// Removes the cached regions that a split at `keys` has outdated, so that PD is asked for the new ones.
     pub fn on_split(&self, keys: &[Bytes]) {
-        let mut regions = self.inner.regions.write();
+        let mut regions = self.inner.region_map.write();
         for key in keys {
             regions.on_split(key);
         }
@@ -148,7 +148,7 @@ impl Client {
         let leader = status.leader.map(|peer| StoreId(peer.store_id)).filter(|store| store.0 != 0);
         let region = status.region.ok_or("PD named no region")?;
         let region = Region::try_from(region).map_err(|e| e.to_string())?;
-        self.inner.regions.write().learn(region, leader, Term(status.term));
+        self.inner.region_map.write().learn(region, leader, Term(status.term));
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl Client {
     }
 
     /// Wraps `body` in a request to the region of `route`. `source` says whether a follower may answer.
-    pub(super) fn request(&self, route: &Route, body: Body, timeout: Duration, source: ReadSource) -> KvRequest {
+    pub(super) fn build_request(&self, route: &Route, body: Body, timeout: Duration, source: ReadSource) -> KvRequest {
         let header = RequestHeader {
             deadline_ms: timeout.as_millis() as u64,
             protocol_version: PROTOCOL_VERSION,
@@ -186,7 +186,7 @@ impl Client {
         timeout: Duration,
         deadline: Deadline,
     ) -> AttemptOutcome {
-        let remaining = self.remaining(deadline).min(timeout);
+        let remaining = self.time_until(deadline).min(timeout);
         if remaining < MIN_TIME_BEFORE_DEADLINE {
             return AttemptOutcome::Failed(Error::Unavailable(format!(
                 "no time left to ask region {}",
@@ -194,7 +194,7 @@ impl Client {
             )));
         }
 
-        let request = self.request(route, body, remaining, source);
+        let request = self.build_request(route, body, remaining, source);
         self.count_round_trip(route);
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
@@ -205,12 +205,12 @@ impl Client {
                 Some(error) => self.on_region_error(route, error),
             },
             Err(RpcError::Unreachable(store, reason)) => {
-                self.inner.regions.write().on_silence(route);
+                self.inner.region_map.write().on_silence(route);
                 let reason = format!("{}: store {store} is unreachable: {reason}", route.region.id);
                 AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason }
             }
             Err(RpcError::Lost(store, reason)) => {
-                self.inner.regions.write().on_silence(route);
+                self.inner.region_map.write().on_silence(route);
                 AttemptOutcome::Lost(format!("{}: no answer from store {store}: {reason}", route.region.id))
             }
         }
@@ -218,7 +218,7 @@ impl Client {
 
     /// Counts a request for EXPLAIN ANALYZE, if this clone of the client counts them.
     pub(super) fn count_round_trip(&self, route: &Route) {
-        if let Some(trips) = &self.trips {
+        if let Some(trips) = &self.round_trips {
             trips.add(route.region.id);
         }
     }
@@ -236,23 +236,23 @@ impl Client {
         // there wait for that index, so that they see the write.
         let pushed_index = reply.response.pushed_index;
         if pushed_index > 0 {
-            self.speculation_history().record_pushed_index(route.region.id, proto::LogIndex(pushed_index));
+            self.speculation_history().record_leader_commit_index(route.region.id, proto::LogIndex(pushed_index));
         }
 
         // A follower can answer a historical read, so such an answer does not show who leads.
         if !route.known_leader && !reply.response.of_the_past {
-            self.inner.regions.write().on_answer(route);
+            self.inner.region_map.write().on_answer(route);
         }
     }
 
     pub(super) fn record_store_time(&self, store: StoreId, reply: &Reply) {
         if let Some(reading) = reply.response.store_time {
-            self.inner.store_reports.clocks.lock().record(store, reading, self.inner.clock.now());
+            self.inner.store_reports.clock_readings.lock().record(store, reading, self.inner.clock.now());
         }
     }
 
     fn record_read_count(&self, store: StoreId, newest_reads: NewestReads) {
-        let mut known_read_counts = self.inner.store_reports.newest_reads.lock();
+        let mut known_read_counts = self.inner.store_reports.read_counts.lock();
         if known_read_counts.get(&store) != Some(&newest_reads) {
             Arc::make_mut(&mut known_read_counts).insert(store, newest_reads);
         }
@@ -260,7 +260,7 @@ impl Client {
 
     /// Updates the region map from a store's refusal, and returns whether and when the request may be sent again.
     fn on_region_error(&self, route: &Route, error: proto::wire::RegionError) -> AttemptOutcome {
-        let decision = self.inner.regions.write().on_error(route, &error);
+        let decision = self.inner.region_map.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);
         match decision {
             RetryDecision::Retry => AttemptOutcome::Again { pause: None, why: reason },
@@ -285,7 +285,7 @@ impl Client {
         loop {
             let route = self.locate(key, deadline).await?;
             let attempt = self.send_once(&route, body(), backoff.attempt_timeout(), deadline).await;
-            if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
+            if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
                 return Ok((route, reply));
             }
         }
@@ -293,7 +293,7 @@ impl Client {
 
     /// Sends a request for the part of `range` that lies in its first region (its last, if `reverse`), and retries
     /// until it is answered. Returns that part and the reply.
-    pub(crate) async fn call_clipped(
+    pub(crate) async fn call_first_region_of_range(
         &self,
         range: &KeyRange,
         reverse: bool,
@@ -305,7 +305,7 @@ impl Client {
         let mut tries_follower = source == ReadSource::Nearest;
         loop {
             let route = if reverse {
-                self.locate_before(range, deadline).await?
+                self.locate_range_end(range, deadline).await?
             } else {
                 self.locate(&range.start, deadline).await?
             };
@@ -322,7 +322,7 @@ impl Client {
 
             let attempt =
                 self.send_once_to(&route, source, body(part.clone()), backoff.attempt_timeout(), deadline).await;
-            if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
+            if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }
         }
@@ -330,7 +330,7 @@ impl Client {
 
     /// Handles the result of one attempt to send a request that is safe to repeat. Returns the reply if there is one.
     /// Returns `None`, after any backoff pause, if the caller should retry. Fails if a retry cannot help.
-    pub(crate) async fn finish_attempt(
+    pub(crate) async fn reply_or_back_off(
         &self,
         attempt: AttemptOutcome,
         backoff: &mut Backoff,
@@ -340,12 +340,12 @@ impl Client {
             AttemptOutcome::Answer(reply) => Ok(Some(reply)),
             AttemptOutcome::Again { pause: None, .. } => Ok(None),
             AttemptOutcome::Again { pause: Some(min_pause), why } => {
-                self.pause(backoff, min_pause, deadline, &why).await?;
+                self.back_off(backoff, min_pause, deadline, &why).await?;
                 Ok(None)
             }
             AttemptOutcome::Lost(reason) => {
                 backoff.record_no_response();
-                self.pause(backoff, Duration::ZERO, deadline, &reason).await?;
+                self.back_off(backoff, Duration::ZERO, deadline, &reason).await?;
                 Ok(None)
             }
             AttemptOutcome::Failed(error) => Err(error),

@@ -9,7 +9,7 @@ use proto::{
 use super::{
     Client,
     backoff::Backoff,
-    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
 };
 use crate::{Error, error::KeyErrorClass};
 
@@ -23,7 +23,7 @@ impl Client {
             loop {
                 let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
                 let Some(kv_response::Body::Sequence(response)) = reply.response.body else {
-                    return Err(wrong_answer("sequence"));
+                    return Err(unexpected_response_error("sequence"));
                 };
 
                 match response.error.map(KeyErrorClass::from) {
@@ -35,7 +35,7 @@ impl Client {
                     )) => {}
                     Some(refusal) => return Err(unexpected_key_error(refusal)),
                 }
-                self.pause(&mut backoff, Default::default(), deadline, "a transaction writes the sequence").await?;
+                self.back_off(&mut backoff, Default::default(), deadline, "a transaction writes the sequence").await?;
             }
         })
     }
@@ -47,8 +47,9 @@ impl Client {
             let request = |part: KeyRange| Body::FlushSequences(FlushSequencesRequest { range: Some((&part).into()) });
             let reverse = false;
             loop {
-                let (part, _) =
-                    self.call_clipped(&range, reverse, ReadSource::Leader, self.deadline(), request).await?;
+                let (part, _) = self
+                    .call_first_region_of_range(&range, reverse, ReadSource::Leader, self.deadline(), request)
+                    .await?;
                 if part.end == range.end {
                     break;
                 }

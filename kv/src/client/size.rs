@@ -7,7 +7,7 @@ use proto::{
 
 use super::{
     Client,
-    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
 };
 use crate::Error;
 
@@ -36,9 +36,12 @@ impl Client {
     async fn size_in_first_region(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let reverse = false;
-        let (part, reply) = self.call_clipped(range, reverse, ReadSource::Leader, self.deadline(), request).await?;
+        let (part, reply) =
+            self.call_first_region_of_range(range, reverse, ReadSource::Leader, self.deadline(), request).await?;
 
-        let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
+        let Some(kv_response::Body::Size(size)) = reply.response.body else {
+            return Err(unexpected_response_error("size"));
+        };
         if let Some(error) = size.error {
             return Err(unexpected_key_error(error.into()));
         }

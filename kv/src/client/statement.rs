@@ -21,15 +21,15 @@ impl Txn {
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement =
-            self.statement_mark().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.mark_statement());
-        Txn { statement: Some(statement), reads_newest: false, ..self.clone() }
+            self.statement_start_mark().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.mark_statement());
+        Txn { statement_start: Some(statement), sees_all_own_writes: false, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that also sees the writes made since the current statement began. Constraint
     /// checks need this.
     #[must_use]
     pub fn reading_newest(&self) -> Txn {
-        Txn { reads_newest: true, ..self.clone() }
+        Txn { sees_all_own_writes: true, ..self.clone() }
     }
 
     /// Returns whether the transaction has changed `key` since the current statement began, and in which statement.
@@ -46,27 +46,27 @@ impl Txn {
     /// Returns whether the transaction has, since the current statement began, moved the committed row of `key` to
     /// another key or replaced it with another row. Writes that were already sent to the stores are not seen.
     pub fn has_displaced(&self, key: &[u8]) -> bool {
-        let removal = self.inner.state.lock().buffer.removal(key);
+        let removal = self.inner.state.lock().buffer.row_removal_generation(key);
         removal.is_some_and(|generation| self.classify_own_change(generation) != OwnChange::None)
     }
 
     /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later
     /// statement. `generation` is the write's sequence number.
     pub(crate) fn classify_own_change(&self, generation: u64) -> OwnChange {
-        match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
+        match self.statement_start.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
-            Some(statement) if statement.has_written_in(generation) => OwnChange::ThisStatement,
+            Some(statement) if statement.owns_generation(generation) => OwnChange::ThisStatement,
             Some(_) => OwnChange::LaterStatement,
         }
     }
 
     /// Returns the start of the current statement if reads must ignore the writes made since, or else `None`.
-    pub(crate) fn statement_mark(&self) -> Option<&UndoMark> {
-        self.statement.as_ref().filter(|_| !self.reads_newest)
+    pub(crate) fn statement_start_mark(&self) -> Option<&UndoMark> {
+        self.statement_start.as_ref().filter(|_| !self.sees_all_own_writes)
     }
 
     /// Returns the generation (sequence number) up to which this handle sees the transaction's own writes.
-    pub(crate) fn generation(&self) -> u64 {
-        self.statement_mark().map_or(NEWEST_GENERATION, UndoMark::generation)
+    pub(crate) fn visible_write_generation(&self) -> u64 {
+        self.statement_start_mark().map_or(NEWEST_GENERATION, UndoMark::generation)
     }
 }

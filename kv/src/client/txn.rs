@@ -30,7 +30,7 @@ use super::{
         snapshot::LazyReadTs,
         substitute::SubstituteSnapshot,
     },
-    reinsert::Reinsertions,
+    reinsert::ReinsertedKeys,
     serializable::tracked_reads::TrackedReads,
     speculation::{NEWEST_TS, SpeculationLog, single_row::SpeculativeRead},
     undo_marks::UndoMark,
@@ -85,8 +85,8 @@ pub struct CommitOptions {
 /// retained.
 #[derive(Clone, Debug)]
 pub struct Savepoint {
-    pub(crate) writes: buffer::BufferPosition,
-    pub(crate) locks: usize,
+    pub(crate) buffer_savepoint: buffer::BufferSavepoint,
+    pub(crate) lock_request_count: usize,
 }
 
 /// A shared cell with the start timestamp of one of a session's two transactions: its SQL transaction, or the helper
@@ -125,16 +125,16 @@ pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: LazyReadTs,
     /// The start of the statement that this clone of the transaction was made for, if any. The statement does not see
-    /// later writes, unless `reads_newest` is set.
-    pub(crate) statement: Option<UndoMark>,
+    /// later writes, unless `sees_all_own_writes` is set.
+    pub(crate) statement_start: Option<UndoMark>,
     /// Whether reads also see the writes made since the current statement began.
-    pub(crate) reads_newest: bool,
+    pub(crate) sees_all_own_writes: bool,
     /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
-    pub(crate) trips: Option<RoundTrips>,
+    pub(crate) round_trips: Option<RoundTrips>,
     /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.
-    pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
+    pub(crate) substitute_snapshot: Option<Arc<SubstituteSnapshot>>,
     /// Lets this node's replicas answer the reads of one statement; see [`Txn::expect_reads`].
-    pub(crate) barrier: Option<ReadBarrier>,
+    pub(crate) read_barrier: Option<ReadBarrier>,
 }
 
 pub(crate) struct Inner {
@@ -146,7 +146,7 @@ pub(crate) struct Inner {
     /// See [`Txn::writer_id`].
     writer_id: AtomicU64,
     /// The number of results of [`Txn::new_writer_id`] so far.
-    writer_count: AtomicU64,
+    issued_writer_ids: AtomicU64,
     pub(super) store_read_counts: Arc<StoreReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
@@ -160,7 +160,7 @@ pub(crate) struct Inner {
     /// detection needs it, because neither transaction can release its locks while the other waits.
     paired_txn: OnceLock<PairedTxnId>,
     /// See [`Txn::attach`].
-    pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
+    pub(super) caller_data: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _ts_guard: TimestampGuard,
 }
@@ -170,34 +170,34 @@ pub(crate) struct State {
     pub(crate) buffer: Buffer,
     pub(crate) locks: HeldRowLocks,
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
-    pub(crate) guarded_keys: BTreeSet<Bytes>,
+    pub(crate) lock_verified_keys: BTreeSet<Bytes>,
     /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
-    /// before its commit. Otherwise only the rows in `guarded_keys` are verified.
+    /// before its commit. Otherwise only the rows in `lock_verified_keys` are verified.
     pub(crate) verifies_locks_on_spill: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spill_state: Option<SpillState>,
     /// Whether the transaction has bulk-loaded keys below its own snapshot; see [`Txn::load_at`].
     pub(crate) has_bulk_loaded: bool,
     /// The read set, while a serializable transaction is open.
-    pub(crate) reads: Option<Box<TrackedReads>>,
-    pub(crate) reinserted_keys: Reinsertions,
+    pub(crate) tracked_reads: Option<Box<TrackedReads>>,
+    pub(crate) reinserted_keys: ReinsertedKeys,
     /// Whether [`Txn::try_omit_insert_lock`] has succeeded.
     pub(crate) has_unlocked_inserts: bool,
     pub(crate) speculative_read: Option<SpeculativeRead>,
     /// Set while a statement runs speculatively.
-    pub(super) speculation: Option<Box<SpeculationLog>>,
+    pub(super) speculation_log: Option<Box<SpeculationLog>>,
     /// The snapshot of [`Client::begin_without_waiting`], or the timestamp from [`super::Speculation::validate`]. It
     /// takes the place of the start timestamp in conflict checks, and as the lower bound of the commit timestamp.
     pub(crate) start_snapshot: Option<LazyReadTs>,
     /// The background release of the row locks, started when the transaction ended.
-    pub(super) release: Option<LockRelease>,
+    pub(super) background_lock_release: Option<LockRelease>,
     pub(crate) has_ended: bool,
 }
 
 impl State {
     /// Returns the number of lock requests so far, with those that a speculation has deferred.
-    fn lock_count(&self) -> usize {
-        self.locks.request_count() + self.speculation.as_ref().map_or(0, |log| log.locks.len())
+    fn lock_request_count(&self) -> usize {
+        self.locks.request_count() + self.speculation_log.as_ref().map_or(0, |log| log.deferred_locks.len())
     }
 
     /// Looks `key` up in the transaction's in-memory writes. Ignores writes with a sequence number above `generation`.
@@ -234,9 +234,9 @@ impl State {
     }
 
     /// Adds rows to a serializable transaction's read set before their locks are released and stop protecting them.
-    fn record_released_reads<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
-        if let Some(reads) = &self.reads {
-            reads.add_locked(released);
+    fn track_unlocked_rows_as_reads<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
+        if let Some(reads) = &self.tracked_reads {
+            reads.add_locked_rows(released);
         }
     }
 }
@@ -250,14 +250,14 @@ impl Inner {
     }
 
     /// Returns the stores that hold the transaction's row locks.
-    pub(crate) fn lock_stores(&self) -> BTreeSet<StoreId> {
+    pub(crate) fn stores_with_row_locks(&self) -> BTreeSet<StoreId> {
         self.state.lock().locks.stores()
     }
 
-    /// Adds a scan of `range` at `read_ts` to a serializable transaction's read set; see [`TrackedReads::add`].
+    /// Adds a scan of `range` at `read_ts` to a serializable transaction's read set; see [`TrackedReads::add_range`].
     pub(crate) fn record_range_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
-        match &mut self.state.lock().reads {
-            Some(reads) => reads.add(range, Some(read_ts)),
+        match &mut self.state.lock().tracked_reads {
+            Some(reads) => reads.add_range(range, Some(read_ts)),
             None => Ok(()),
         }
     }
@@ -283,13 +283,13 @@ impl Txn {
         read_source: ReadSource,
     ) -> Self {
         let started_at = client.inner.clock.now();
-        let in_use = client.inner.active_timestamps.begin(start_ts);
+        let in_use = client.inner.active_timestamps.register(start_ts);
         let inner = Arc::new(Inner {
             client,
             start_ts,
             first_snapshot: start_ts.0.into(),
             writer_id: start_ts.0.into(),
-            writer_count: AtomicU64::new(0),
+            issued_writer_ids: AtomicU64::new(0),
             read_only: read_counts.is_none(),
             store_read_counts: read_counts.unwrap_or_default(),
             started_at,
@@ -298,18 +298,18 @@ impl Txn {
             state: Mutex::default(),
             spill_mutex: tokio::sync::Mutex::default(),
             paired_txn: OnceLock::new(),
-            attachment: OnceLock::new(),
+            caller_data: OnceLock::new(),
             _ts_guard: in_use,
         });
 
         Txn {
             inner,
             snapshot: LazyReadTs::at(start_ts),
-            statement: None,
-            reads_newest: true,
-            trips: None,
-            substitute: None,
-            barrier: None,
+            statement_start: None,
+            sees_all_own_writes: true,
+            round_trips: None,
+            substitute_snapshot: None,
+            read_barrier: None,
         }
     }
 
@@ -317,7 +317,7 @@ impl Txn {
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
             inner.first_snapshot = ts.0.into();
-            inner._ts_guard = inner.client.inner.active_timestamps.begin(ts);
+            inner._ts_guard = inner.client.inner.active_timestamps.register(ts);
         }
         Txn { snapshot: LazyReadTs::at(ts), ..self }
     }
@@ -325,7 +325,7 @@ impl Txn {
     /// Returns the timestamp of the transaction's first snapshot, normally [`Txn::start_ts`]. It differs if the
     /// snapshot was imported, taken late (`with_late_snapshot`), or replaced (`with_substitute`).
     pub fn first_snapshot(&self) -> Timestamp {
-        match &self.substitute {
+        match &self.substitute_snapshot {
             Some(substitute) => substitute.ts,
             None => Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)),
         }
@@ -341,7 +341,7 @@ impl Txn {
             self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
             // A serializable transaction tries again if the conflict tracker has already evicted writes concurrent with
             // `ts`.
-            if self.inner.state.lock().reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
+            if self.inner.state.lock().tracked_reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
                 return Ok(txn);
             }
         }
@@ -354,12 +354,12 @@ impl Txn {
 
     /// Returns whether the transaction records its reads, to validate them at commit.
     pub fn is_serializable(&self) -> bool {
-        self.inner.state.lock().reads.is_some()
+        self.inner.state.lock().tracked_reads.is_some()
     }
 
     /// Returns whether the transaction is serializable and has read `key`, alone or in a range.
     pub fn has_read(&self, key: &Bytes) -> bool {
-        self.inner.state.lock().reads.as_ref().is_some_and(|reads| reads.contains(key))
+        self.inner.state.lock().tracked_reads.as_ref().is_some_and(|reads| reads.contains(key))
     }
 
     /// Returns the start timestamp, which identifies the transaction.
@@ -390,28 +390,29 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        let snapshot = match &mut self.inner.state.lock().speculation {
+        let snapshot = match &mut self.inner.state.lock().speculation_log {
             // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
             // whether those reads follow a lock.
             Some(log) => {
-                log.has_snapshot_after_lock |= !log.locks.is_empty();
+                log.has_snapshot_after_lock |= !log.deferred_locks.is_empty();
                 LazyReadTs::at(NEWEST_TS)
             }
             None => LazyReadTs::deferred(),
         };
-        Txn { snapshot, barrier: None, ..self.clone() }
+        Txn { snapshot, read_barrier: None, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
     pub fn counting(&self, trips: &RoundTrips) -> Txn {
-        Txn { trips: Some(trips.clone()), ..self.clone() }
+        Txn { round_trips: Some(trips.clone()), ..self.clone() }
     }
 
-    /// Returns the client to use for reads and row locks. Under EXPLAIN ANALYZE, it counts its requests in `trips`.
+    /// Returns the client to use for reads and row locks. Under EXPLAIN ANALYZE, it counts its requests in
+    /// `round_trips`.
     pub(crate) fn read_client(&self) -> Cow<'_, Client> {
-        match &self.trips {
+        match &self.round_trips {
             None => Cow::Borrowed(&self.inner.client),
-            trips => Cow::Owned(Client { trips: trips.clone(), ..self.inner.client.clone() }),
+            trips => Cow::Owned(Client { round_trips: trips.clone(), ..self.inner.client.clone() }),
         }
     }
 
@@ -432,7 +433,7 @@ impl Txn {
     }
 
     /// Registers the transaction for row lock keep-alives, before its first lock.
-    pub(crate) fn keep_alive(&self) {
+    pub(crate) fn start_lock_heartbeat(&self) {
         if self.inner.state.lock().locks.is_empty() {
             self.inner.client.start_lock_heartbeat(self.inner.start_ts, Arc::downgrade(&self.inner));
         }
@@ -441,7 +442,7 @@ impl Txn {
     /// Looks `key` up in the transaction's in-memory writes. Returns `Some(None)` for a delete, and `None` if there is
     /// no write. Unlike `get`, it does not see the writes that a large transaction has already moved to the stores.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match self.inner.state.lock().lookup_own_write(key, self.generation()) {
+        match self.inner.state.lock().lookup_own_write(key, self.visible_write_generation()) {
             BufferLookup::Value(value) => Some(Some(value)),
             BufferLookup::Gone => Some(None),
             BufferLookup::Unknown => None,
@@ -452,9 +453,9 @@ impl Txn {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own_write = {
             let mut state = self.inner.state.lock();
-            let own_write = state.lookup_own_write(key, self.generation());
+            let own_write = state.lookup_own_write(key, self.visible_write_generation());
             // A serializable transaction validates only the reads that its own writes do not answer.
-            if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.reads) {
+            if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.tracked_reads) {
                 reads.add_key(key, self.read_ts_taken())?;
             }
             own_write
@@ -488,8 +489,8 @@ impl Txn {
             ts,
             source: self.inner.read_source,
             barrier,
-            own: self.own_writes(),
-            speculation: self.is_speculating().then_some(self),
+            own_spilled_writes: self.own_writes(),
+            speculating_txn: self.is_speculating().then_some(self),
         }
     }
 
@@ -497,7 +498,7 @@ impl Txn {
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let own_writes: Vec<BufferLookup> = {
             let state = self.inner.state.lock();
-            keys.iter().map(|key| state.lookup_own_write(key, self.generation())).collect()
+            keys.iter().map(|key| state.lookup_own_write(key, self.visible_write_generation())).collect()
         };
 
         // The stores are asked for the keys without an own write, in key order and once each.
@@ -510,7 +511,7 @@ impl Txn {
         requested_keys.sort_unstable();
         requested_keys.dedup();
 
-        if let Some(reads) = &mut self.inner.state.lock().reads {
+        if let Some(reads) = &mut self.inner.state.lock().tracked_reads {
             for key in &requested_keys {
                 reads.add_key(key, self.read_ts_taken())?;
             }
@@ -541,11 +542,11 @@ impl Txn {
     pub fn scan(&self, options: ScanOptions) -> Scan {
         let (own_writes, is_serializable, mark) = {
             let state = self.inner.state.lock();
-            let own_writes = state.own_writes_in(&options.range, self.generation());
+            let own_writes = state.own_writes_in(&options.range, self.visible_write_generation());
             // The mark pins the current point in the transaction's writes, so that the scan does not see later ones,
             // even if they are sent to the stores meanwhile.
-            let mark = self.statement_mark().cloned().unwrap_or_else(|| state.buffer.mark());
-            (own_writes, state.reads.is_some(), mark)
+            let mark = self.statement_start_mark().cloned().unwrap_or_else(|| state.buffer.create_undo_mark());
+            (own_writes, state.tracked_reads.is_some(), mark)
         };
 
         let serializable_txn = is_serializable.then(|| self.inner.clone());
@@ -579,7 +580,7 @@ impl Txn {
     /// Returns whether the transaction has writes to `range` in memory. A pushed-down scan would miss them, so the
     /// caller must use a plain scan. Spilled writes do not count, because the stores see them.
     pub fn has_writes_in(&self, range: &KeyRange) -> bool {
-        self.inner.state.lock().has_own_writes_in(range, self.generation())
+        self.inner.state.lock().has_own_writes_in(range, self.visible_write_generation())
     }
 
     /// Returns whether the transaction may have written a key in `range`. It can be a false positive if the transaction
@@ -621,12 +622,12 @@ impl Txn {
     /// key's lock and conflict check protect both. So this key needs no lock, and other transactions' earlier writes of
     /// it cause no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.write_to_buffer(|buffer| buffer.set_covered(key, Some(value)))
+        self.write_to_buffer(|buffer| buffer.write_covered_key(key, Some(value)))
     }
 
     /// Deletes a key without a lock or conflict check of its own, such as an index entry; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
-        self.write_to_buffer(|buffer| buffer.set_covered(key, None))
+        self.write_to_buffer(|buffer| buffer.write_covered_key(key, None))
     }
 
     /// Deletes `key` because its row is moving; the caller writes the row under `new_key` next. Transactions that wait
@@ -652,7 +653,7 @@ impl Txn {
 
         // Each write is attributed to its statement, so that a statement can tell its own changes from those of nested
         // ones.
-        state.buffer.record_writer(self.statement.as_ref());
+        state.buffer.record_writing_statement(self.statement_start.as_ref());
         change(&mut state.buffer)
     }
 
@@ -668,7 +669,9 @@ impl Txn {
         // Skip rows that a large transaction has already sent to the stores. Their row locks were verified at that time
         // (`Txn::guard_spills`).
         let is_locked = |key: &Bytes| state.spill_state.is_none() || state.locks.commit_ts_at_lock(key).is_some();
-        state.guarded_keys.extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
+        state
+            .lock_verified_keys
+            .extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
     }
 
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
@@ -678,7 +681,7 @@ impl Txn {
             // A speculative statement cannot give up single locks, so it is marked as failed, and will run again.
             _ = state.forbid_speculation();
             let released = state.locks.take_keys_since(keys, place.0);
-            state.record_released_reads(released.values().flatten());
+            state.track_unlocked_rows_as_reads(released.values().flatten());
             released
         };
         self.inner.client.release_rows_in_background(self.inner.start_ts, released);
@@ -688,13 +691,13 @@ impl Txn {
     /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
         let rows = self.inner.state.lock().locks.take_keys_since(keys, 0);
-        DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, rows }
+        DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, keys_by_store: rows }
     }
 
     /// Returns a marker that separates the row locks taken so far from later ones, for [`Txn::unlock_rows`]. Unlike a
     /// savepoint, it cannot undo writes.
     pub fn lock_place(&self) -> LockPlace {
-        LockPlace(self.inner.state.lock().lock_count())
+        LockPlace(self.inner.state.lock().lock_request_count())
     }
 
     /// Returns the number by which the caller marks the values that it writes now. It is the start timestamp, unless
@@ -710,14 +713,14 @@ impl Txn {
 
     /// Returns a [`Txn::writer_id`] for a new subtransaction. It differs from the start timestamp in its highest bits.
     pub fn new_writer_id(&self) -> u64 {
-        let number = self.inner.writer_count.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.inner.issued_writer_ids.fetch_add(1, Ordering::Relaxed) + 1;
         self.inner.start_ts.0 ^ number.reverse_bits()
     }
 
     /// Creates a savepoint for [`Txn::roll_back_to`].
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.inner.state.lock();
-        Savepoint { writes: state.buffer.savepoint(), locks: state.lock_count() }
+        Savepoint { buffer_savepoint: state.buffer.savepoint(), lock_request_count: state.lock_request_count() }
     }
 
     /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
@@ -725,16 +728,16 @@ impl Txn {
     pub async fn roll_back_to(&self, savepoint: &Savepoint) -> Result<(), Error> {
         let has_spilled = {
             let mut state = self.inner.state.lock();
-            state.buffer.roll_back_to(&savepoint.writes);
+            state.buffer.roll_back_to(&savepoint.buffer_savepoint);
             state.spill_state.is_some()
         };
 
         if has_spilled {
-            self.roll_back_spilled(savepoint.writes.mark.generation()).await?;
+            self.roll_back_spilled(savepoint.buffer_savepoint.mark.generation()).await?;
         }
 
         // The locks are released last, once the writes that they protect are undone.
-        self.restore_locks(LockPlace(savepoint.locks)).await;
+        self.restore_locks(LockPlace(savepoint.lock_request_count)).await;
         Ok(())
     }
 
@@ -744,16 +747,18 @@ impl Txn {
             let mut state = self.inner.state.lock();
             // The locks that a speculative statement has only noted are counted after the requested ones.
             let deferred_count = place.0.saturating_sub(state.locks.request_count());
-            if let Some(log) = &mut state.speculation {
-                log.locks.truncate(deferred_count);
+            if let Some(log) = &mut state.speculation_log {
+                log.deferred_locks.truncate(deferred_count);
             }
 
-            let released = state.locks.take_since(place.0);
-            let downgrade = state.locks.downgrade_since(place.0);
-            state.record_released_reads(released.values().chain(downgrade.rows.values()).flatten());
+            let released = state.locks.take_requested_since(place.0);
+            let downgrade = state.locks.undo_upgrades_since(place.0);
+            state.track_unlocked_rows_as_reads(
+                released.values().chain(downgrade.keys_by_store_and_mode.values()).flatten(),
+            );
             (released, downgrade)
         };
-        self.inner.client.undo_row_locks(self.inner.start_ts, released, downgrade).await;
+        self.inner.client.release_and_downgrade_locks(self.inner.start_ts, released, downgrade).await;
     }
 
     /// Returns the number of keys written so far.
@@ -773,11 +778,11 @@ impl Txn {
 pub struct DetachedRows {
     client: Client,
     start_ts: Timestamp,
-    rows: BTreeMap<StoreId, Vec<Bytes>>,
+    keys_by_store: BTreeMap<StoreId, Vec<Bytes>>,
 }
 
 impl Drop for DetachedRows {
     fn drop(&mut self) {
-        self.client.release_rows_in_background(self.start_ts, std::mem::take(&mut self.rows));
+        self.client.release_rows_in_background(self.start_ts, std::mem::take(&mut self.keys_by_store));
     }
 }

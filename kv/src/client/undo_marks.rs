@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 /// still needs. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UndoMarks {
-    generations: Arc<Mutex<BTreeMap<u64, usize>>>,
+    mark_count_by_generation: Arc<Mutex<BTreeMap<u64, usize>>>,
     /// The counter that numbers the transaction's writes. The next write gets this value plus one as its generation.
-    generation: Arc<AtomicU64>,
+    generation_counter: Arc<AtomicU64>,
 }
 
 /// A point in a transaction's sequence of writes, such as a savepoint or the start of a statement. It stays registered
@@ -36,13 +36,13 @@ struct MarkRegistration {
 
 impl UndoMarks {
     /// Returns the generation (sequence number) of the transaction's next write. The first is 1.
-    pub(crate) fn next(&self) -> u64 {
-        self.generation.load(Ordering::Relaxed) + 1
+    pub(crate) fn next_generation(&self) -> u64 {
+        self.generation_counter.load(Ordering::Relaxed) + 1
     }
 
     /// Increments the generation (write sequence number), so that later writes can be told from earlier ones.
-    pub(crate) fn advance(&self) {
-        self.generation.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn advance_generation(&self) {
+        self.generation_counter.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns a mark for the current point in the transaction's writes. Later writes get a higher generation number.
@@ -52,27 +52,27 @@ impl UndoMarks {
 
     /// Creates a mark for the current point in the transaction's writes, and adds it to both this set and `main`.
     /// `main` is the set of all marks, which owns the write counter.
-    pub(crate) fn create_mark_with(&self, main: &UndoMarks) -> UndoMark {
+    pub(crate) fn create_mark_in_both(&self, main: &UndoMarks) -> UndoMark {
         main.register_mark(Some(self.clone()))
     }
 
     fn register_mark(&self, other: Option<UndoMarks>) -> UndoMark {
-        let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
+        let generation = self.generation_counter.fetch_add(1, Ordering::Relaxed) + 1;
         let registered_in = [Some(self.clone()), other];
         for marks in registered_in.iter().flatten() {
-            *marks.generations.lock().entry(generation).or_default() += 1;
+            *marks.mark_count_by_generation.lock().entry(generation).or_default() += 1;
         }
         UndoMark(Arc::new(MarkRegistration { generation, registered_in, own_generations: Mutex::default() }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
     pub(crate) fn live_generations(&self) -> Vec<u64> {
-        self.generations.lock().keys().copied().collect()
+        self.mark_count_by_generation.lock().keys().copied().collect()
     }
 
     /// Returns whether the set is empty: all its savepoints or statements have ended.
     pub(crate) fn is_empty(&self) -> bool {
-        self.generations.lock().is_empty()
+        self.mark_count_by_generation.lock().is_empty()
     }
 }
 
@@ -83,7 +83,7 @@ impl UndoMark {
     }
 
     /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
-    pub(crate) fn note_write(&self, generation: u64) {
+    pub(crate) fn record_own_generation(&self, generation: u64) {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         let mut bitmap = self.0.own_generations.lock();
         if bitmap.len() <= bit / 64 {
@@ -94,7 +94,7 @@ impl UndoMark {
 
     /// Returns whether the writes with the sequence number `generation` belong to the statement that began at this
     /// mark.
-    pub(crate) fn has_written_in(&self, generation: u64) -> bool {
+    pub(crate) fn owns_generation(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         self.0.own_generations.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
@@ -103,7 +103,7 @@ impl UndoMark {
 impl Drop for MarkRegistration {
     fn drop(&mut self) {
         for marks in self.registered_in.iter().flatten() {
-            let mut generations = marks.generations.lock();
+            let mut generations = marks.mark_count_by_generation.lock();
             if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;
                 if *count == 0 {

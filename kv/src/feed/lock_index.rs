@@ -41,20 +41,20 @@ struct TxnLockRanges {
 }
 
 /// Consecutive locks of one transaction in one table index.
-struct LockRun {
+struct ConsecutiveLocks {
     owner: Timestamp,
-    first: Bytes,
-    last: Vec<u8>,
+    first_key: Bytes,
+    last_key: Vec<u8>,
 }
 
 /// Adds a lock to the last of `runs`, or begins a new run with it.
-fn add_to_runs(runs: &mut Vec<LockRun>, owner: Timestamp, key: &[u8]) {
+fn add_to_runs(runs: &mut Vec<ConsecutiveLocks>, owner: Timestamp, key: &[u8]) {
     let is_same_index = |other: &[u8]| other.get(..keyspace::PREFIX_LEN) == key.get(..keyspace::PREFIX_LEN);
     match runs.last_mut() {
-        Some(run) if run.owner == owner && &run.last[..] <= key && is_same_index(&run.last) => {
-            key.clone_into(&mut run.last);
+        Some(run) if run.owner == owner && &run.last_key[..] <= key && is_same_index(&run.last_key) => {
+            key.clone_into(&mut run.last_key);
         }
-        _ => runs.push(LockRun { owner, first: Bytes::copy_from_slice(key), last: key.to_vec() }),
+        _ => runs.push(ConsecutiveLocks { owner, first_key: Bytes::copy_from_slice(key), last_key: key.to_vec() }),
     }
 }
 
@@ -62,16 +62,20 @@ fn add_to_runs(runs: &mut Vec<LockRun>, owner: Timestamp, key: &[u8]) {
 pub(crate) struct LockIndex {
     listed_locks: BTreeMap<Bytes, PendingChange>,
     max_listed_locks: usize,
-    extents: BTreeMap<Timestamp, TxnLockRanges>,
+    lock_ranges_by_txn: BTreeMap<Timestamp, TxnLockRanges>,
     last_revision: u64,
 }
 
 impl LockIndex {
     /// Creates an index that knows nothing yet. Its revisions are above `last_revision`.
     pub(super) fn new(max_listed_locks: usize, last_revision: u64) -> Self {
-        let mut index =
-            LockIndex { listed_locks: BTreeMap::new(), max_listed_locks, extents: BTreeMap::new(), last_revision };
-        index.reset(&KeyRange::default());
+        let mut index = LockIndex {
+            listed_locks: BTreeMap::new(),
+            max_listed_locks,
+            lock_ranges_by_txn: BTreeMap::new(),
+            last_revision,
+        };
+        index.mark_range_unknown(&KeyRange::default());
         index
     }
 
@@ -80,21 +84,21 @@ impl LockIndex {
     }
 
     /// Records that any transaction may have locks in `range`.
-    pub(super) fn reset(&mut self, range: &KeyRange) {
+    pub(super) fn mark_range_unknown(&mut self, range: &KeyRange) {
         self.add_txn_range(UNKNOWN_OWNER, range.clone());
     }
 
     /// Follows a batch that the engine has written.
-    pub(super) fn after_write(&mut self, ops: &[WriteOp]) {
+    pub(super) fn track_batch_locks(&mut self, ops: &[WriteOp]) {
         let mut runs = Vec::new();
         for op in ops {
             match op {
                 // Many locks of one transaction that are packed into one record are tracked by their key range.
                 _ if let Some(run) = Run::written_by(op) => {
-                    runs.push(LockRun {
-                        owner: crate::txn::runs::owner(&run.key),
-                        first: run.first_key(),
-                        last: run.last_key().into(),
+                    runs.push(ConsecutiveLocks {
+                        owner: crate::txn::runs::run_owner_start_ts(&run.key),
+                        first_key: run.first_key(),
+                        last_key: run.last_key().into(),
                     });
                 }
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
@@ -120,30 +124,34 @@ impl LockIndex {
     }
 
     /// Returns whether a listed lock in `ranges` blocks `query`.
-    pub(crate) fn blocks(&self, query: &FeedQuery, ranges: &RangeSet) -> bool {
+    pub(crate) fn has_blocking_lock(&self, query: &FeedQuery, ranges: &RangeSet) -> bool {
         self.blocking_keys(query).any(|key| ranges.contains(key))
     }
 
     /// Returns where locks can block `query`.
-    pub(crate) fn hints(&self, query: &FeedQuery) -> LockHints {
-        let extents =
-            self.extents.iter().filter(|(owner, _)| **owner == UNKNOWN_OWNER || query.waits_for(**owner, **owner));
-        LockHints {
+    pub(crate) fn lock_hints(&self, query: &FeedQuery) -> BlockingLockHints {
+        let extents = self
+            .lock_ranges_by_txn
+            .iter()
+            .filter(|(owner, _)| **owner == UNKNOWN_OWNER || query.must_wait_for_txn(**owner, **owner));
+        BlockingLockHints {
             keys: self.blocking_keys(query).cloned().collect(),
-            extents: extents.map(|(owner, extent)| (*owner, extent.clone())).collect(),
+            lock_ranges_by_txn: extents.map(|(owner, extent)| (*owner, extent.clone())).collect(),
         }
     }
 
     /// Narrows the extents by the scans of one request.
-    pub(crate) fn narrow_extents(&mut self, mut scans: Vec<ExtentScan>) {
+    pub(crate) fn narrow_lock_ranges(&mut self, mut scans: Vec<ScannedLockRange>) {
         // A scan proves nothing about an extent that has grown since.
-        scans.retain(|scan| self.extents.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision));
+        scans.retain(|scan| {
+            self.lock_ranges_by_txn.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision)
+        });
         for scan in &scans {
-            if let Some(extent) = self.extents.get_mut(&scan.owner) {
+            if let Some(extent) = self.lock_ranges_by_txn.get_mut(&scan.owner) {
                 Arc::make_mut(&mut extent.ranges).remove(&scan.range);
             }
         }
-        self.extents.retain(|_, extent| !extent.ranges.is_empty());
+        self.lock_ranges_by_txn.retain(|_, extent| !extent.ranges.is_empty());
 
         // The locks that the scans have found are still there, so their ranges come back.
         for run in scans.into_iter().flat_map(|scan| scan.found_runs) {
@@ -153,24 +161,26 @@ impl LockIndex {
 
     fn blocking_keys(&self, query: &FeedQuery) -> impl Iterator<Item = &Bytes> {
         let locks = self.listed_locks.iter();
-        locks.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
+        locks
+            .filter(move |(_, lock)| query.must_wait_for_txn(lock.start_ts, lock.earliest_commit_ts))
+            .map(|(key, _)| key)
     }
 
     /// Adds the key range of consecutive locks to their transaction's extent (the ranges where it may have locks).
     /// Within one table index, the extent's ranges are joined into one.
-    fn add_run(&mut self, LockRun { owner, first, mut last }: LockRun) {
+    fn add_run(&mut self, ConsecutiveLocks { owner, first_key: first, last_key: mut last }: ConsecutiveLocks) {
         let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
         // The zero byte makes the range's exclusive end the key just after `last`.
         last.push(0);
         self.add_txn_range(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
 
         // Too many transactions are tracked. Keep the oldest one's ranges, but no longer under its name.
-        if self.extents.len() > MAX_TRACKED_TXNS
-            && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN_OWNER)
-            && let Some(extent) = self.extents.remove(&oldest)
+        if self.lock_ranges_by_txn.len() > MAX_TRACKED_TXNS
+            && let Some(oldest) = self.lock_ranges_by_txn.keys().copied().find(|owner| *owner != UNKNOWN_OWNER)
+            && let Some(extent) = self.lock_ranges_by_txn.remove(&oldest)
         {
             for range in extent.ranges.iter() {
-                self.reset(&range);
+                self.mark_range_unknown(&range);
             }
         }
     }
@@ -178,7 +188,7 @@ impl LockIndex {
     /// Adds `range` to the extent of `owner`, and returns the extent's ranges.
     fn add_txn_range(&mut self, owner: Timestamp, range: KeyRange) -> &mut RangeSet {
         self.last_revision += 1;
-        let extent = self.extents.entry(owner).or_default();
+        let extent = self.lock_ranges_by_txn.entry(owner).or_default();
         extent.revision = self.last_revision;
         let ranges = Arc::make_mut(&mut extent.ranges);
         ranges.insert(range);
@@ -191,40 +201,40 @@ impl LockIndex {
 
 /// Where locks can block one request.
 #[derive(Default)]
-pub(crate) struct LockHints {
+pub(crate) struct BlockingLockHints {
     /// Sorted.
     keys: Vec<Bytes>,
-    extents: Vec<(Timestamp, TxnLockRanges)>,
+    lock_ranges_by_txn: Vec<(Timestamp, TxnLockRanges)>,
 }
 
 /// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found_runs`.
-pub(crate) struct ExtentScan {
+pub(crate) struct ScannedLockRange {
     owner: Timestamp,
     revision: u64,
     range: KeyRange,
-    found_runs: Vec<LockRun>,
+    found_runs: Vec<ConsecutiveLocks>,
 }
 
 /// The key at which a page must end.
 pub(super) struct PageEnd {
     pub(super) key: Bytes,
     /// The blocking lock; `None` if the search for locks has reached its limit.
-    pub(super) lock: Option<LockRecord>,
+    pub(super) blocking_lock: Option<LockRecord>,
 }
 
 /// Searches one engine snapshot for the locks that block a request.
-pub(super) struct LockSearch<'a> {
+pub(super) struct BlockingLockSearch<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     pub(super) query: &'a FeedQuery,
-    pub(super) hints: &'a LockHints,
+    pub(super) hints: &'a BlockingLockHints,
     /// Maximum number of records that one scan examines.
     pub(super) max_records: usize,
     /// The number of records that scans have examined.
-    pub(super) records: usize,
-    pub(super) scans: Vec<ExtentScan>,
+    pub(super) visited_records: usize,
+    pub(super) scanned_ranges: Vec<ScannedLockRange>,
 }
 
-impl LockSearch<'_> {
+impl BlockingLockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
     pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
         let hints = self.hints;
@@ -239,15 +249,15 @@ impl LockSearch<'_> {
         }
 
         // Scan the extents only below the earliest end that is known so far.
-        for (owner, extent) in &hints.extents {
-            for mut range in extent.ranges.within(part) {
+        for (owner, extent) in &hints.lock_ranges_by_txn {
+            for mut range in extent.ranges.intersection_with(part) {
                 match &page_end {
                     Some(page_end) if page_end.key <= range.start => break,
                     Some(page_end) if range.contains(&page_end.key) => range.end = page_end.key.clone(),
                     _ => {}
                 }
-                let scan = ExtentScan { owner: *owner, revision: extent.revision, range, found_runs: Vec::new() };
-                page_end = self.scan(scan)?.or(page_end);
+                let scan = ScannedLockRange { owner: *owner, revision: extent.revision, range, found_runs: Vec::new() };
+                page_end = self.scan_lock_range(scan)?.or(page_end);
             }
         }
         Ok(page_end)
@@ -259,13 +269,13 @@ impl LockSearch<'_> {
             return Ok(None);
         }
         let lock = lock.to_wire(key);
-        Ok(Some(PageEnd { key: lock.key.clone(), lock: Some(lock) }))
+        Ok(Some(PageEnd { key: lock.key.clone(), blocking_lock: Some(lock) }))
     }
 
     /// Scans the locks of `scan.range` up to the first that ends the page, and records what it has seen.
-    fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
+    fn scan_lock_range(&mut self, mut scan: ScannedLockRange) -> Result<Option<PageEnd>, MvccError> {
         let snapshot = self.snapshot;
-        let limit = self.records + self.max_records;
+        let limit = self.visited_records + self.max_records;
 
         let mut cursor = lock_cursor(snapshot, &scan.range.start, &scan.range.end);
         let mut is_valid = cursor.seek_to_first()?;
@@ -275,13 +285,13 @@ impl LockSearch<'_> {
             let record = cursor.value();
 
             // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
-            if self.records >= limit && !lock::is_rollback(record) {
-                page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), lock: None });
+            if self.visited_records >= limit && !lock::is_rollback(record) {
+                page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), blocking_lock: None });
                 break;
             }
             // A lock that may commit in the feed's interval ends the page. Others are noted, to keep them in the index.
             if let Some(lock) = lock::pending_change(record) {
-                if self.query.waits_for(lock.start_ts, lock.earliest_commit_ts) {
+                if self.query.must_wait_for_txn(lock.start_ts, lock.earliest_commit_ts) {
                     page_end = self.blocking_lock(key)?;
                     break;
                 }
@@ -290,14 +300,14 @@ impl LockSearch<'_> {
                 }
             }
             is_valid = cursor.next()?;
-            self.records += 1;
+            self.visited_records += 1;
         }
 
         // The index replaces what it knows of the recorded range, so that range must not include unscanned keys.
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();
         }
-        self.scans.push(scan);
+        self.scanned_ranges.push(scan);
         Ok(page_end)
     }
 }

@@ -118,19 +118,19 @@ pub(crate) struct FeedQuery {
     pub(crate) ranges: RangeSet,
     pub(crate) since: Timestamp,
     pub(crate) until: Timestamp,
-    pub(crate) old_values: bool,
+    pub(crate) wants_old_values: bool,
     /// The start timestamps of transactions that cannot commit at or below `until`. Their locks are ignored.
     pub(crate) bypassed_txns: Vec<u64>,
 }
 
 impl FeedQuery {
     /// Returns whether a commit at `commit_ts` lies in the step's interval.
-    fn includes(&self, commit_ts: Timestamp) -> bool {
+    fn includes_commit_ts(&self, commit_ts: Timestamp) -> bool {
         self.since < commit_ts && commit_ts <= self.until
     }
 
     /// Returns whether the transaction `owner`, which cannot commit below `earliest`, may still commit in the interval.
-    fn waits_for(&self, owner: Timestamp, earliest: Timestamp) -> bool {
+    fn must_wait_for_txn(&self, owner: Timestamp, earliest: Timestamp) -> bool {
         earliest <= self.until && !self.bypassed_txns.contains(&owner.0)
     }
 }
@@ -138,7 +138,13 @@ impl FeedQuery {
 impl From<FeedRequest> for FeedQuery {
     fn from(FeedRequest { ranges, since, until, old_values, passed }: FeedRequest) -> Self {
         let ranges = ranges.into_iter().map(KeyRange::from).collect();
-        FeedQuery { ranges, since: Timestamp(since), until: Timestamp(until), old_values, bypassed_txns: passed }
+        FeedQuery {
+            ranges,
+            since: Timestamp(since),
+            until: Timestamp(until),
+            wants_old_values: old_values,
+            bypassed_txns: passed,
+        }
     }
 }
 
@@ -148,7 +154,7 @@ impl From<&FeedQuery> for FeedRequest {
             ranges: query.ranges.iter().map(|range| (&range).into()).collect(),
             since: query.since.0,
             until: query.until.0,
-            old_values: query.old_values,
+            old_values: query.wants_old_values,
             passed: query.bypassed_txns.clone(),
         }
     }

@@ -9,9 +9,9 @@ use raftstore::engine::{Cursor, Snapshot};
 
 use super::{
     FeedLimits, FeedQuery,
-    lock_index::{ExtentScan, LockHints, LockSearch, PageEnd},
+    lock_index::{BlockingLockHints, BlockingLockSearch, PageEnd, ScannedLockRange},
     range_set::RangeSet,
-    version_log::{ChunkMergeCursor, VersionHints},
+    version_log::{ChunkMergeCursor, VersionLocations},
 };
 use crate::{
     codec,
@@ -29,11 +29,11 @@ pub(crate) struct PageReader<'a> {
     snapshot: &'a dyn Snapshot,
     query: &'a FeedQuery,
     limits: FeedLimits,
-    locks: LockSearch<'a>,
+    lock_search: BlockingLockSearch<'a>,
     listed_versions: ChunkMergeCursor<'a>,
     unlisted_ranges: &'a RangeSet,
     /// The number of versions examined so far.
-    records: usize,
+    visited_versions: usize,
     /// The size of the changes read so far, in bytes.
     bytes: usize,
     arena: BytesMut,
@@ -42,9 +42,9 @@ pub(crate) struct PageReader<'a> {
 impl<'a> PageReader<'a> {
     /// Creates a reader. `locks` must have been taken before `snapshot`, and `versions` after it.
     pub(crate) fn new(
-        locks: &'a LockHints,
+        locks: &'a BlockingLockHints,
         snapshot: &'a dyn Snapshot,
-        versions: &'a VersionHints,
+        versions: &'a VersionLocations,
         query: &'a FeedQuery,
         limits: FeedLimits,
     ) -> Self {
@@ -53,10 +53,17 @@ impl<'a> PageReader<'a> {
             snapshot,
             query,
             limits,
-            locks: LockSearch { snapshot, query, hints: locks, max_records, records: 0, scans: Vec::new() },
+            lock_search: BlockingLockSearch {
+                snapshot,
+                query,
+                hints: locks,
+                max_records,
+                visited_records: 0,
+                scanned_ranges: Vec::new(),
+            },
             listed_versions: versions.versions_in_interval(query),
             unlisted_ranges: &versions.unlisted_ranges,
-            records: 0,
+            visited_versions: 0,
             bytes: 0,
             arena: BytesMut::new(),
         }
@@ -67,8 +74,8 @@ impl<'a> PageReader<'a> {
     pub(crate) fn read_region(&mut self, range: &KeyRange) -> Result<RegionFeedPage, MvccError> {
         let query = self.query;
         let mut page = RegionFeedPage { range: Some(range.into()), ..Default::default() };
-        for part in query.ranges.within(range) {
-            if let Some(PageEnd { key, lock }) = self.read_range_changes(part, &mut page.changes)? {
+        for part in query.ranges.intersection_with(range) {
+            if let Some(PageEnd { key, blocking_lock: lock }) = self.read_range_changes(part, &mut page.changes)? {
                 page.more = true;
                 page.resume_key = key;
                 page.lock = lock;
@@ -79,12 +86,12 @@ impl<'a> PageReader<'a> {
     }
 
     /// Returns what the searches for locks have found out.
-    pub(crate) fn into_extent_scans(self) -> Vec<ExtentScan> {
-        self.locks.scans
+    pub(crate) fn into_scanned_lock_ranges(self) -> Vec<ScannedLockRange> {
+        self.lock_search.scanned_ranges
     }
 
     fn is_full(&self) -> bool {
-        self.bytes >= self.limits.page_bytes || self.records >= self.limits.page_records
+        self.bytes >= self.limits.page_bytes || self.visited_versions >= self.limits.page_records
     }
 
     /// Reads the changes in one of the query's ranges. Returns where the page ends, if that is before the end of
@@ -94,12 +101,12 @@ impl<'a> PageReader<'a> {
         mut part: KeyRange,
         changes: &mut Vec<FeedChange>,
     ) -> Result<Option<PageEnd>, MvccError> {
-        if self.is_full() || self.locks.records >= self.limits.page_records {
-            return Ok(Some(PageEnd { key: part.start, lock: None }));
+        if self.is_full() || self.lock_search.visited_records >= self.limits.page_records {
+            return Ok(Some(PageEnd { key: part.start, blocking_lock: None }));
         }
 
         // Versions are read only up to the first blocking lock, which may still become a change.
-        let page_end = self.locks.first_page_end(&part)?;
+        let page_end = self.lock_search.first_page_end(&part)?;
         match &page_end {
             Some(end) if end.key <= part.start => return Ok(page_end),
             Some(end) => part.end = end.key.clone(),
@@ -107,18 +114,18 @@ impl<'a> PageReader<'a> {
         }
 
         let resume_key = self.read_versions(&part, changes)?;
-        Ok(resume_key.map(|key| PageEnd { key, lock: None }).or(page_end))
+        Ok(resume_key.map(|key| PageEnd { key, blocking_lock: None }).or(page_end))
     }
 
     /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response
     /// has become full.
     fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
-        let mut unlisted_ranges = self.unlisted_ranges.within(part).peekable();
+        let mut unlisted_ranges = self.unlisted_ranges.intersection_with(part).peekable();
         let mut versions = None;
         let mut from = part.start.clone();
         loop {
             // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
-            let listed_key = self.listed_versions.first_from(&from).filter(|key| part.contains(key));
+            let listed_key = self.listed_versions.first_key_from(&from).filter(|key| part.contains(key));
             let unlisted_range = unlisted_ranges.next_if(|range| listed_key.is_none_or(|key| range.start <= *key));
             let (start, end) = match (unlisted_range, listed_key) {
                 (Some(range), _) => (range.start.max(from), range.end),
@@ -132,9 +139,9 @@ impl<'a> PageReader<'a> {
             // The cursor is opened only once there is something to read.
             let versions = match &mut versions {
                 Some(versions) => versions,
-                none => none.insert(DataCursor::open(self.snapshot, part, &start)?),
+                none => none.insert(ForwardVersionCursor::open(self.snapshot, part, &start)?),
             };
-            versions.advance(&start, STEPS_BEFORE_SEEK_TO_LISTED)?;
+            versions.advance_to(&start, STEPS_BEFORE_SEEK_TO_LISTED)?;
             while let Some(engine_key) = versions.key().filter(|key| end.is_empty() || *key < &end[..]) {
                 if self.is_full() {
                     return Ok(Some(Bytes::copy_from_slice(engine_key)));
@@ -151,25 +158,25 @@ impl<'a> PageReader<'a> {
     }
 
     /// Returns the change that the version under the cursor makes, if any, and moves past that version.
-    fn read_version(&mut self, versions: &mut DataCursor<'_>) -> Result<Option<FeedChange>, MvccError> {
-        self.records += 1;
+    fn read_version(&mut self, versions: &mut ForwardVersionCursor<'_>) -> Result<Option<FeedChange>, MvccError> {
+        self.visited_versions += 1;
         let engine_key = versions.cursor.key();
         let query = self.query;
         let Some((key, commit_ts)) = codec::split_versioned(engine_key) else {
             return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
         };
 
-        if !query.includes(commit_ts) {
+        if !query.includes_commit_ts(commit_ts) {
             // Skip to the key's first version in the interval, or past its older ones.
-            let mut target = std::mem::take(&mut versions.target);
+            let mut target = std::mem::take(&mut versions.seek_key_buffer);
             if commit_ts > query.until {
                 codec::versioned_into(&mut target, key, query.until);
             } else {
                 codec::versioned_into(&mut target, key, Timestamp::ZERO);
                 target.push(0);
             }
-            versions.advance(&target, STEPS_BEFORE_SEEK)?;
-            versions.target = target;
+            versions.advance_to(&target, STEPS_BEFORE_SEEK)?;
+            versions.seek_key_buffer = target;
             return Ok(None);
         }
 
@@ -182,22 +189,22 @@ impl<'a> PageReader<'a> {
 
         self.bytes += size_of::<FeedChange>();
         let mut change = FeedChange {
-            key: self.copy(key),
+            key: self.copy_to_arena(key),
             commit_ts: commit_ts.0,
             start_ts: version.start_ts.0,
-            value: (version.kind == WriteKind::Put).then(|| self.copy(version.value)),
+            value: (version.kind == WriteKind::Put).then(|| self.copy_to_arena(version.value)),
             old_value: None,
             row_end: version.row_end().map(|end| *end),
-            history: self.copy(version.history),
+            history: self.copy_to_arena(version.history),
         };
         self.bytes += change.row_end.as_ref().map_or(0, |end| end.new_key.len());
 
         // The old value is that of the next older version that is a put or a delete.
         versions.step()?;
-        while query.old_values && versions.is_on_key(&change.key) {
+        while query.wants_old_values && versions.is_on_key(&change.key) {
             let older = Version::decode(&change.key, versions.cursor.value())?;
             if older.kind != WriteKind::Lock {
-                change.old_value = (older.kind == WriteKind::Put).then(|| self.copy(older.value));
+                change.old_value = (older.kind == WriteKind::Put).then(|| self.copy_to_arena(older.value));
                 break;
             }
             versions.step()?;
@@ -206,7 +213,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// Copies `bytes` into a buffer that many changes share, and counts them towards the response's size.
-    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+    fn copy_to_arena(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.is_empty() {
             return Bytes::new();
         }
@@ -220,19 +227,19 @@ impl<'a> PageReader<'a> {
 }
 
 /// A cursor over the versions of one range, which only moves forwards.
-struct DataCursor<'a> {
+struct ForwardVersionCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
     /// Whether the cursor is on a record.
     is_valid: bool,
     /// A buffer for the targets of seeks.
-    target: Vec<u8>,
+    seek_key_buffer: Vec<u8>,
 }
 
-impl<'a> DataCursor<'a> {
+impl<'a> ForwardVersionCursor<'a> {
     fn open(snapshot: &'a dyn Snapshot, range: &KeyRange, start: &[u8]) -> Result<Self, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
         let is_valid = cursor.seek(start)?;
-        Ok(DataCursor { cursor, is_valid, target: Vec::new() })
+        Ok(ForwardVersionCursor { cursor, is_valid, seek_key_buffer: Vec::new() })
     }
 
     /// Returns the engine key under the cursor; `None` at the end of the range.
@@ -252,7 +259,7 @@ impl<'a> DataCursor<'a> {
 
     /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `max_steps` steps before
     /// a seek.
-    fn advance(&mut self, target: &[u8], max_steps: usize) -> Result<(), MvccError> {
+    fn advance_to(&mut self, target: &[u8], max_steps: usize) -> Result<(), MvccError> {
         let mut steps = 0;
         while self.key().is_some_and(|key| key < target) {
             self.is_valid = if steps < max_steps { self.cursor.next()? } else { self.cursor.seek(target)? };

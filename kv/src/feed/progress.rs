@@ -12,20 +12,20 @@ use crate::codec;
 
 /// The result of one round of requests.
 #[derive(Debug, Default)]
-pub(crate) struct Round {
+pub(crate) struct FetchedChanges {
     pub(crate) changes: Vec<Change>,
     /// The blocking locks, by the start timestamp of their transaction.
-    pub(crate) locks: BTreeMap<u64, Vec<LockRecord>>,
+    pub(crate) blocking_locks_by_txn: BTreeMap<u64, Vec<LockRecord>>,
     /// Whether some keys were completed.
-    pub(crate) has_advanced: bool,
+    pub(crate) has_made_progress: bool,
     /// Whether a page has ended before the end of its region.
     pub(crate) has_more: bool,
 }
 
-impl Round {
+impl FetchedChanges {
     /// Takes the changes of `page` that lie in `pending`, and removes the keys that the page completes from `pending`.
     /// So no change is taken twice, even if an old and a new leader both answer for it.
-    pub(crate) fn accept(&mut self, page: RegionFeedPage, pending: &mut RangeSet) {
+    pub(crate) fn add_page(&mut self, page: RegionFeedPage, pending: &mut RangeSet) {
         let mut version_key = Vec::new();
         for change in page.changes {
             codec::versioned_into(&mut version_key, &change.key, Timestamp(change.commit_ts));
@@ -35,7 +35,7 @@ impl Round {
         }
 
         if let Some(lock) = page.lock {
-            self.locks.entry(lock.start_ts).or_default().push(lock);
+            self.blocking_locks_by_txn.entry(lock.start_ts).or_default().push(lock);
         }
 
         // A page completes its whole range, or only the keys before its resume key if it was cut short.
@@ -47,7 +47,7 @@ impl Round {
             }
             completed_range.end = page.resume_key;
         }
-        self.has_advanced |= pending.remove(&completed_range);
+        self.has_made_progress |= pending.remove(&completed_range);
     }
 }
 
@@ -56,25 +56,26 @@ impl Round {
 /// The stores answer after PD has issued the step's `until`. If a majority of a region's voters is then still in the
 /// leader's term, any later leader is elected afterwards, and all of its commits are above `until`.
 #[derive(Debug, Default)]
-pub(crate) struct LeadershipCheck {
+pub(crate) struct HibernatedLeaderCheck {
     /// The store, region and term of each hibernating replica that was reported.
-    replicas: BTreeSet<(u64, u64, u64)>,
-    unconfirmed: Vec<RegionFeedPage>,
+    reported_replicas: BTreeSet<(u64, u64, u64)>,
+    unconfirmed_pages: Vec<RegionFeedPage>,
 }
 
-impl LeadershipCheck {
+impl HibernatedLeaderCheck {
     /// Adds a store's response. Returns the pages, from it or from earlier responses, that count now.
     pub(crate) fn add_response(&mut self, store: StoreId, response: FeedResponse) -> Vec<RegionFeedPage> {
-        self.replicas.extend(response.hibernating.iter().map(|replica| (store.0, replica.region_id, replica.term)));
+        self.reported_replicas
+            .extend(response.hibernating.iter().map(|replica| (store.0, replica.region_id, replica.term)));
         // A page without voters comes from a leader with a lease, and needs no confirmation.
         let is_confirmed = |page: &RegionFeedPage| {
-            let in_term = |voter: &&u64| self.replicas.contains(&(**voter, page.region_id, page.term));
+            let in_term = |voter: &&u64| self.reported_replicas.contains(&(**voter, page.region_id, page.term));
             page.voters.is_empty() || page.voters.iter().filter(in_term).count() > page.voters.len() / 2
         };
 
-        let pages = std::mem::take(&mut self.unconfirmed).into_iter().chain(response.pages);
+        let pages = std::mem::take(&mut self.unconfirmed_pages).into_iter().chain(response.pages);
         let (confirmed, unconfirmed) = pages.partition(is_confirmed);
-        self.unconfirmed = unconfirmed;
+        self.unconfirmed_pages = unconfirmed;
         confirmed
     }
 }
@@ -98,14 +99,14 @@ mod tests {
 
     #[test]
     fn a_change_that_two_leaders_report_is_taken_once() {
-        let mut round = Round::default();
+        let mut round = FetchedChanges::default();
         let mut pending = RangeSet::from_iter([KeyRange::default()]);
-        round.accept(RegionFeedPage { more: true, ..page("", "m", &[]) }, &mut pending);
-        assert!(!round.has_advanced, "a page that ends at its start completes nothing");
+        round.add_page(RegionFeedPage { more: true, ..page("", "m", &[]) }, &mut pending);
+        assert!(!round.has_made_progress, "a page that ends at its start completes nothing");
 
         let resume_key = codec::versioned(b"b", Timestamp(7));
-        round.accept(RegionFeedPage { more: true, resume_key, ..page("", "m", &[("a", 5), ("b", 9)]) }, &mut pending);
-        round.accept(page("", "g", &[("a", 5), ("b", 9), ("b", 7), ("c", 6)]), &mut pending);
+        round.add_page(RegionFeedPage { more: true, resume_key, ..page("", "m", &[("a", 5), ("b", 9)]) }, &mut pending);
+        round.add_page(page("", "g", &[("a", 5), ("b", 9), ("b", 7), ("c", 6)]), &mut pending);
         assert_eq!(Vec::from_iter(round.changes.iter().map(|change| change.commit_ts.0)), [5, 9, 7, 6]);
         assert_eq!(Vec::from_iter(pending.iter()), [KeyRange::new("g", "")]);
     }
@@ -118,7 +119,7 @@ mod tests {
             ..FeedResponse::default()
         };
         let asleep = RegionFeedPage { region_id: 7, term: 5, voters: vec![1, 2, 3], ..page("a", "b", &[]) };
-        let mut check = LeadershipCheck::default();
+        let mut check = HibernatedLeaderCheck::default();
         let leased = page("b", "c", &[]);
 
         assert_eq!(check.add_response(StoreId(1), response(5, vec![asleep.clone(), leased.clone()])), [leased]);

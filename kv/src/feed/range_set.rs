@@ -33,12 +33,12 @@ impl RangeSet {
     }
 
     /// Returns the parts of the set that lie in `range`, in key order.
-    pub(crate) fn within(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
+    pub(crate) fn intersection_with(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
         self.overlap_candidates(range).filter_map(move |member| member.intersect(range))
     }
 
     pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
-        self.within(range).next().is_some()
+        self.intersection_with(range).next().is_some()
     }
 
     pub(crate) fn insert(&mut self, mut range: KeyRange) {
@@ -80,7 +80,7 @@ impl RangeSet {
 
     /// Adds the keys of `range` that lie between two keys of the set in `range`.
     pub(crate) fn fill_gaps(&mut self, range: &KeyRange) {
-        if let Some(hull) = self.within(range).reduce(|first, last| KeyRange::new(first.start, last.end)) {
+        if let Some(hull) = self.intersection_with(range).reduce(|first, last| KeyRange::new(first.start, last.end)) {
             self.insert(hull);
         }
     }

@@ -24,7 +24,7 @@ const MIN_CHUNKS_IN_FULL_LOG: usize = 16;
 struct VersionKeyChunk {
     keys: Vec<u8>,
     /// The offset in `keys` at which each key ends.
-    ends: Vec<u32>,
+    key_end_offsets: Vec<u32>,
     min_commit_ts: Timestamp,
     max_commit_ts: Timestamp,
     /// The positions of the keys in key order. The first reader computes them.
@@ -35,7 +35,7 @@ impl Default for VersionKeyChunk {
     fn default() -> Self {
         VersionKeyChunk {
             keys: Vec::new(),
-            ends: Vec::new(),
+            key_end_offsets: Vec::new(),
             min_commit_ts: Timestamp::MAX,
             max_commit_ts: Timestamp::ZERO,
             sorted_positions: OnceLock::new(),
@@ -53,21 +53,21 @@ impl VersionKeyChunk {
         self.min_commit_ts = self.min_commit_ts.min(commit_ts);
         self.max_commit_ts = self.max_commit_ts.max(commit_ts);
         self.keys.extend_from_slice(version_key);
-        self.ends.push(self.keys.len() as u32);
+        self.key_end_offsets.push(self.keys.len() as u32);
     }
 
     /// Returns the chunk's memory in bytes, including `sorted_positions`.
     fn bytes(&self) -> usize {
-        self.keys.len() + 2 * size_of_val(&self.ends[..])
+        self.keys.len() + 2 * size_of_val(&self.key_end_offsets[..])
     }
 
     fn key(&self, position: u32) -> &[u8] {
-        let start = position.checked_sub(1).map_or(0, |previous| self.ends[previous as usize]);
-        &self.keys[start as usize..self.ends[position as usize] as usize]
+        let start = position.checked_sub(1).map_or(0, |previous| self.key_end_offsets[previous as usize]);
+        &self.keys[start as usize..self.key_end_offsets[position as usize] as usize]
     }
 
     fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        (0..self.ends.len() as u32).map(|position| self.key(position))
+        (0..self.key_end_offsets.len() as u32).map(|position| self.key(position))
     }
 
     fn overlaps(&self, query: &FeedQuery) -> bool {
@@ -75,14 +75,17 @@ impl VersionKeyChunk {
     }
 
     /// Returns the lowest key from `from` on whose commit timestamp lies in the interval of `query`.
-    fn first_from(&self, from: &[u8], query: &FeedQuery) -> Option<&[u8]> {
+    fn first_key_from(&self, from: &[u8], query: &FeedQuery) -> Option<&[u8]> {
         let order = self.sorted_positions.get_or_init(|| {
-            let mut order = Vec::from_iter(0..self.ends.len() as u32);
+            let mut order = Vec::from_iter(0..self.key_end_offsets.len() as u32);
             order.sort_unstable_by_key(|position| self.key(*position));
             order
         });
         let later_positions = &order[order.partition_point(|position| self.key(*position) < from)..];
-        later_positions.iter().map(|position| self.key(*position)).find(|key| query.includes(commit_ts_of(key)))
+        later_positions
+            .iter()
+            .map(|position| self.key(*position))
+            .find(|key| query.includes_commit_ts(commit_ts_of(key)))
     }
 }
 
@@ -94,7 +97,7 @@ pub(super) struct VersionLog {
     bytes: usize,
     limit_bytes: usize,
     chunk_bytes: usize,
-    pub(super) zones: ZoneMap,
+    pub(super) zone_map: ZoneMap,
 }
 
 impl VersionLog {
@@ -106,7 +109,7 @@ impl VersionLog {
             bytes: 0,
             limit_bytes: memory_bytes,
             chunk_bytes: (memory_bytes / MIN_CHUNKS_IN_FULL_LOG).min(MAX_CHUNK_BYTES),
-            zones: ZoneMap::default(),
+            zone_map: ZoneMap::default(),
         }
     }
 
@@ -116,7 +119,7 @@ impl VersionLog {
     }
 
     /// Logs the versions of a batch.
-    pub(super) fn before_write(&mut self, ops: &[WriteOp]) {
+    pub(super) fn log_batch_versions(&mut self, ops: &[WriteOp]) {
         for op in ops {
             // PD's keys have no timestamp. Their last bytes would make a chunk overlap every interval.
             if let WriteOp::Put(Cf::Data, key, _) = op
@@ -133,7 +136,7 @@ impl VersionLog {
         if self.open_chunk.bytes() >= self.chunk_bytes {
             let mut chunk = std::mem::take(&mut self.open_chunk);
             chunk.keys.shrink_to_fit();
-            chunk.ends.shrink_to_fit();
+            chunk.key_end_offsets.shrink_to_fit();
             self.bytes += chunk.bytes();
             self.full_chunks.push_back(Arc::new(chunk));
             self.evict();
@@ -148,47 +151,47 @@ impl VersionLog {
             self.bytes -= chunk.bytes();
             // The zone map takes over, so that a catch-up scan still finds these versions.
             for key in chunk.iter() {
-                self.zones.raise(key);
+                self.zone_map.raise_max_commit_ts(key);
             }
         }
     }
 
     /// Returns where the versions in the interval of `query` can be.
-    pub(super) fn hints(&self, query: &FeedQuery) -> VersionHints {
+    pub(super) fn version_hints(&self, query: &FeedQuery) -> VersionLocations {
         let mut chunks = Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps(query)).cloned());
         if self.open_chunk.overlaps(query) {
             // The open chunk still grows, so the reader gets a copy of its keys.
             let mut copy = VersionKeyChunk::default();
-            for key in self.open_chunk.iter().filter(|key| query.includes(commit_ts_of(key))) {
+            for key in self.open_chunk.iter().filter(|key| query.includes_commit_ts(commit_ts_of(key))) {
                 copy.push(key);
             }
             chunks.push(Arc::new(copy));
         }
-        VersionHints { chunks, unlisted_ranges: self.zones.newer_than(query.since) }
+        VersionLocations { chunks, unlisted_ranges: self.zone_map.ranges_newer_than(query.since) }
     }
 }
 
 /// Where an engine snapshot can have the versions of one interval.
-pub(crate) struct VersionHints {
+pub(crate) struct VersionLocations {
     chunks: Vec<Arc<VersionKeyChunk>>,
     /// The engine keys that must be scanned, because the chunks may lack some of their versions.
     pub(super) unlisted_ranges: RangeSet,
 }
 
-impl VersionHints {
+impl VersionLocations {
     /// Returns whether the engine keys `range` may have a version in the interval of `query`.
     pub(crate) fn may_have_version(&self, range: &proto::KeyRange, query: &FeedQuery) -> bool {
-        let is_match = |key: &[u8]| query.includes(commit_ts_of(key)) && range.contains(key);
+        let is_match = |key: &[u8]| query.includes_commit_ts(commit_ts_of(key)) && range.contains(key);
         self.unlisted_ranges.overlaps(range) || self.chunks.iter().any(|chunk| chunk.iter().any(is_match))
     }
 
     /// Returns a cursor over the listed versions in the interval of `query`.
     pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ChunkMergeCursor<'a> {
         let head_of = |(position, chunk): (usize, &'a Arc<VersionKeyChunk>)| {
-            Some(Reverse((chunk.first_from(&[], query)?, position)))
+            Some(Reverse((chunk.first_key_from(&[], query)?, position)))
         };
         let heads = self.chunks.iter().enumerate().filter_map(head_of).collect();
-        ChunkMergeCursor { chunks: &self.chunks, query, heads }
+        ChunkMergeCursor { chunks: &self.chunks, query, next_key_heap: heads }
     }
 }
 
@@ -197,20 +200,21 @@ pub(super) struct ChunkMergeCursor<'a> {
     chunks: &'a [Arc<VersionKeyChunk>],
     query: &'a FeedQuery,
     /// The next key of each chunk that has one, with the chunk's position.
-    heads: BinaryHeap<Reverse<(&'a [u8], usize)>>,
+    next_key_heap: BinaryHeap<Reverse<(&'a [u8], usize)>>,
 }
 
 impl<'a> ChunkMergeCursor<'a> {
     /// Returns the lowest listed engine key from `from` on. `from` must not decrease between calls.
-    pub(super) fn first_from(&mut self, from: &[u8]) -> Option<&'a [u8]> {
+    pub(super) fn first_key_from(&mut self, from: &[u8]) -> Option<&'a [u8]> {
         let chunks = self.chunks;
         loop {
-            let Reverse((key, position)) = *self.heads.peek()?;
+            let Reverse((key, position)) = *self.next_key_heap.peek()?;
             if key >= from {
                 return Some(key);
             }
-            self.heads.pop();
-            self.heads.extend(chunks[position].first_from(from, self.query).map(|key| Reverse((key, position))));
+            self.next_key_heap.pop();
+            self.next_key_heap
+                .extend(chunks[position].first_key_from(from, self.query).map(|key| Reverse((key, position))));
         }
     }
 }
@@ -226,12 +230,12 @@ mod tests {
         let mut log = VersionLog::new(1 << 16);
         for ts in 1..1000 {
             let keys = [codec::versioned(b"row", Timestamp(ts)), proto::keyspace::index_prefix(PD_KEYSPACE, 1, 0)];
-            log.before_write(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
+            log.log_batch_versions(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
         }
 
         let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
         assert!(log.full_chunks.len() > 1);
-        assert_eq!(log.hints(&query).chunks.len(), 1);
+        assert_eq!(log.version_hints(&query).chunks.len(), 1);
     }
 
     proptest! {
@@ -242,7 +246,7 @@ mod tests {
             memory_bytes in 0..4000usize,
         ) {
             let mut log = VersionLog::new(memory_bytes);
-            log.zones.set_unknown_bounds(0, Timestamp::ZERO);
+            log.zone_map.set_unknown_bounds(0, Timestamp::ZERO);
             let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
             for key in &keys {
                 log.push(key);
@@ -250,16 +254,16 @@ mod tests {
             prop_assert!(log.bytes <= memory_bytes);
 
             let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
-            let hints = log.hints(&query);
+            let hints = log.version_hints(&query);
             let mut cursor = hints.versions_in_interval(&query);
             let mut listed = Vec::new();
             let mut from = Vec::new();
-            while let Some(key) = cursor.first_from(&from) {
-                prop_assert!(query.includes(commit_ts_of(key)));
+            while let Some(key) = cursor.first_key_from(&from) {
+                prop_assert!(query.includes_commit_ts(commit_ts_of(key)));
                 from = [key, &[0]].concat();
                 listed.push(key);
             }
-            for key in keys.iter().filter(|key| query.includes(commit_ts_of(key))) {
+            for key in keys.iter().filter(|key| query.includes_commit_ts(commit_ts_of(key))) {
                 prop_assert!(listed.contains(&&key[..]) || hints.unlisted_ranges.contains(key));
             }
             prop_assert!(hints.unlisted_ranges.is_empty() || keys.len() * 17 > memory_bytes);

@@ -24,7 +24,7 @@ struct Zone {
     /// No unlisted version that the store has written here is newer.
     max_commit_ts: Timestamp,
     /// Whether `max_commit_ts` also holds for the versions that the store has not written itself.
-    is_bounded: bool,
+    is_max_ts_known: bool,
     /// Whether the zone was cut to the boundaries of one table index.
     covers_one_index: bool,
 }
@@ -48,12 +48,12 @@ impl Default for ZoneMap {
 
 impl ZoneMap {
     /// Records that the version with the engine key `version_key` is not listed in the version log.
-    pub(super) fn raise(&mut self, version_key: &[u8]) {
+    pub(super) fn raise_max_commit_ts(&mut self, version_key: &[u8]) {
         let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
         // Consecutive keys mostly lie in one zone, so search only if the key is outside the last one.
         let starts_above = |position: usize| self.zones.get(position).is_none_or(|zone| version_key < &zone.start[..]);
         if starts_above(self.last_updated_zone_index) || !starts_above(self.last_updated_zone_index + 1) {
-            self.last_updated_zone_index = self.position(version_key);
+            self.last_updated_zone_index = self.zone_index_of(version_key);
         }
 
         // Give the key's index a zone of its own, so that its writes do not raise the bounds of its neighbours.
@@ -61,7 +61,7 @@ impl ZoneMap {
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
             self.split_at_boundaries(&keyspace::index_range(keyspace, table, index));
-            self.last_updated_zone_index = self.position(version_key);
+            self.last_updated_zone_index = self.zone_index_of(version_key);
             self.zones[self.last_updated_zone_index].covers_one_index = true;
         }
 
@@ -77,10 +77,10 @@ impl ZoneMap {
     }
 
     /// Makes the bounds of `range` unknown.
-    pub(super) fn reset(&mut self, range: &KeyRange) {
+    pub(super) fn mark_bounds_unknown(&mut self, range: &KeyRange) {
         self.split_at_boundaries(range);
         for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start)) {
-            zone.is_bounded = false;
+            zone.is_max_ts_known = false;
         }
         self.reset_count += 1;
         self.has_unknown_bounds = true;
@@ -97,22 +97,22 @@ impl ZoneMap {
         if token != self.reset_count {
             return;
         }
-        for zone in self.zones.iter_mut().filter(|zone| !zone.is_bounded) {
+        for zone in self.zones.iter_mut().filter(|zone| !zone.is_max_ts_known) {
             zone.max_commit_ts = zone.max_commit_ts.max(fresh);
-            zone.is_bounded = true;
+            zone.is_max_ts_known = true;
         }
         self.has_unknown_bounds = false;
     }
 
     /// Returns the engine keys that may have unlisted versions above `since`.
-    pub(super) fn newer_than(&self, since: Timestamp) -> RangeSet {
+    pub(super) fn ranges_newer_than(&self, since: Timestamp) -> RangeSet {
         let end = |position: usize| self.zones.get(position + 1).map(|next| next.start.clone()).unwrap_or_default();
         let newer_zones =
-            self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.max_commit_ts > since);
+            self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_max_ts_known || zone.max_commit_ts > since);
         newer_zones.map(|(position, zone)| KeyRange::new(zone.start.clone(), end(position))).collect()
     }
 
-    fn position(&self, key: &[u8]) -> usize {
+    fn zone_index_of(&self, key: &[u8]) -> usize {
         self.zones.partition_point(|zone| &zone.start[..] <= key) - 1
     }
 
@@ -123,14 +123,14 @@ impl ZoneMap {
             let join = |pair: &[Zone]| Zone {
                 start: pair[0].start.clone(),
                 max_commit_ts: pair.iter().map(|zone| zone.max_commit_ts).max().unwrap_or_default(),
-                is_bounded: pair.iter().all(|zone| zone.is_bounded),
+                is_max_ts_known: pair.iter().all(|zone| zone.is_max_ts_known),
                 covers_one_index: false,
             };
             self.zones = self.zones.chunks(2).map(join).collect();
         }
 
         for boundary in [&range.start, &range.end] {
-            let position = self.position(boundary);
+            let position = self.zone_index_of(boundary);
             if self.zones[position].start != *boundary {
                 let zone = Zone { start: Bytes::copy_from_slice(boundary), ..self.zones[position].clone() };
                 self.zones.insert(position + 1, zone);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn newer(zones: &ZoneMap, since: u64) -> Vec<KeyRange> {
-        zones.newer_than(Timestamp(since)).iter().collect()
+        zones.ranges_newer_than(Timestamp(since)).iter().collect()
     }
 
     #[test]
@@ -164,8 +164,8 @@ mod tests {
         let mut zones = bounded_at(10);
         let last_region = KeyRange::new(row(8, 100), index_range(1, 8, 0).end);
         zones.split_zones_at(&last_region);
-        zones.raise(&codec::versioned(&row(5, 1), Timestamp(20)));
-        zones.raise(&codec::versioned(&row(8, 200), Timestamp(30)));
+        zones.raise_max_commit_ts(&codec::versioned(&row(5, 1), Timestamp(20)));
+        zones.raise_max_commit_ts(&codec::versioned(&row(8, 200), Timestamp(30)));
 
         assert_eq!(newer(&zones, 9), [KeyRange::default()]);
         assert_eq!(newer(&zones, 10), [index_range(1, 5, 0), last_region.clone()]);
@@ -179,9 +179,9 @@ mod tests {
         let first = KeyRange::new("a", "b");
         let second = KeyRange::new("x", "");
 
-        zones.reset(&first);
+        zones.mark_bounds_unknown(&first);
         let token = zones.unknown_bounds_token().unwrap();
-        zones.reset(&second);
+        zones.mark_bounds_unknown(&second);
         zones.set_unknown_bounds(token, Timestamp(20));
         assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
 
@@ -196,11 +196,11 @@ mod tests {
         let tables = 1..=MAX_ZONES as u32;
         let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
         for table in tables.clone() {
-            zones.raise(&version(table));
+            zones.raise_max_commit_ts(&version(table));
         }
 
         assert!(zones.zones.len() <= MAX_ZONES);
-        let newer = zones.newer_than(Timestamp(1000));
+        let newer = zones.ranges_newer_than(Timestamp(1000));
         assert!(tables.skip(1000).all(|table| newer.contains(&version(table))));
         assert!(!newer.contains(&version(900)));
     }

@@ -61,7 +61,7 @@ impl super::Script for Script {
 
         txn::dissolve_runs(&reader, &mut batch)?;
         let mut lines: Vec<String> = batch.ops.iter().map(|op| show_op(op.kind.as_ref())).collect();
-        local::apply(&self.engine, batch)?;
+        local::apply_batch(&self.engine, batch)?;
         lines.push(answer);
         Ok(lines.join("\n"))
     }
@@ -430,7 +430,7 @@ fn show_key(cf: Cf, key: &[u8]) -> String {
         return format!(
             "run ..{} of {} part {}",
             text(last_key),
-            txn::runs::owner(key).0,
+            txn::runs::run_owner_start_ts(key).0,
             u128::from_be_bytes(*id) as u64
         );
     }

@@ -10,7 +10,7 @@ use raftstore::{
     engine::{WriteOp, run::Run},
 };
 
-use super::MAX_OVERLAY_KEYS;
+use super::MAX_KEYS_READ_OUTSIDE_GRAPH;
 use crate::{codec, mvcc::lock};
 
 /// A graph with more changed keys than this is dropped. It is about the number of vectors in a region.
@@ -48,16 +48,16 @@ enum Phase {
     Updating,
 }
 
-struct Entry<G> {
+struct GraphEntry<G> {
     graph: G,
     /// The description of the index, as in `NearestSearch.index`.
     index_spec: Bytes,
     /// The range that the graph was built for. A split during the build may shorten it.
     planned_range: KeyRange,
-    /// The range whose writes are tracked. Once the build has ended, it ends at `built_up_to`.
+    /// The range whose writes are tracked. Once the build has ended, it ends at `built_end_key`.
     tracked_range: KeyRange,
     /// The key below which the build has added all entries.
-    built_up_to: Bytes,
+    built_end_key: Bytes,
     phase: Phase,
     /// The changed keys, each with the number of its last write.
     changed_keys: BTreeMap<Bytes, u64>,
@@ -72,7 +72,7 @@ struct Entry<G> {
 /// A store's graphs. Their ranges may overlap: after a split, the old graph answers until the new ones are ready.
 pub(crate) struct GraphCache<G> {
     memory_bytes: usize,
-    entries: BTreeMap<GraphId, Entry<G>>,
+    entries: BTreeMap<GraphId, GraphEntry<G>>,
     /// Numbers the graphs and the writes.
     last_sequence: u64,
 }
@@ -89,7 +89,7 @@ fn graph_ids_of_index(key: &[u8]) -> RangeInclusive<GraphId> {
     (prefix, 0)..=(prefix, u64::MAX)
 }
 
-impl<G> Entry<G> {
+impl<G> GraphEntry<G> {
     fn bytes(&self) -> usize {
         self.graph_bytes + self.changed_bytes
     }
@@ -100,7 +100,7 @@ impl<G> Entry<G> {
         }
     }
 
-    fn changed_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a Bytes, &'a u64)> {
+    fn changed_keys_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a Bytes, &'a u64)> {
         self.changed_keys.range(range.start.clone()..).take_while(move |(key, _)| range.contains(key))
     }
 
@@ -117,7 +117,7 @@ impl<G> GraphCache<G> {
 
     /// Memory of all graphs, in bytes.
     pub fn bytes(&self) -> usize {
-        self.entries.values().map(Entry::bytes).sum()
+        self.entries.values().map(GraphEntry::bytes).sum()
     }
 
     /// Marks the keys of a written batch as changed. Removing a lock marks nothing: a locked key is always marked.
@@ -172,7 +172,7 @@ impl<G> GraphCache<G> {
 
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
     pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
-        let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
+        let serves = |entry: &GraphEntry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
         let mut serving_graphs = self.entries.range(graph_ids_of_index(key)).rev().filter(|(_, entry)| serves(entry));
         let id = *serving_graphs.find(|(_, entry)| *entry.index_spec == *index)?.0;
 
@@ -187,9 +187,9 @@ impl<G> GraphCache<G> {
 
     /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
     pub fn changed(&self, id: GraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
-        let keys = self.entries.get(&id)?.changed_in(range).map(|(key, _)| key.clone());
-        let keys = Vec::from_iter(keys.take(MAX_OVERLAY_KEYS + 1));
-        (keys.len() <= MAX_OVERLAY_KEYS).then_some(keys)
+        let keys = self.entries.get(&id)?.changed_keys_in(range).map(|(key, _)| key.clone());
+        let keys = Vec::from_iter(keys.take(MAX_KEYS_READ_OUTSIDE_GRAPH + 1));
+        (keys.len() <= MAX_KEYS_READ_OUTSIDE_GRAPH).then_some(keys)
     }
 
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
@@ -206,7 +206,7 @@ impl<G> GraphCache<G> {
         for (_, entry) in
             self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == Phase::Building)
         {
-            if entry.built_up_to < *key && entry.planned_range.contains(key) {
+            if entry.built_end_key < *key && entry.planned_range.contains(key) {
                 entry.planned_range.end = key.clone();
             }
         }
@@ -218,7 +218,7 @@ impl<G> GraphCache<G> {
         self.end_builds_at_boundary(&range.start);
         self.end_builds_at_boundary(&range.end);
 
-        let is_own = |entry: &&Entry<G>| entry.planned_range == *range && *entry.index_spec == *index;
+        let is_own = |entry: &&GraphEntry<G>| entry.planned_range == *range && *entry.index_spec == *index;
         if let Some(entry) =
             self.entries.range(graph_ids_of_index(&range.start)).rev().map(|(_, entry)| entry).find(is_own)
         {
@@ -226,7 +226,7 @@ impl<G> GraphCache<G> {
                 return GraphBuildNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow = entry.built_up_to < entry.planned_range.end
+            let can_grow = entry.built_end_key < entry.planned_range.end
                 && self.bytes() + 2 * entry.bytes() <= self.build_memory_limit();
             if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < MIN_REBUILD_INTERVAL {
                 return GraphBuildNeed::Nothing;
@@ -237,7 +237,11 @@ impl<G> GraphCache<G> {
         if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_CONCURRENT_BUILDS {
             return GraphBuildNeed::Wait;
         }
-        if self.make_room(self.memory_bytes / 4 * 3, now) { GraphBuildNeed::Build } else { GraphBuildNeed::Nothing }
+        if self.evict_idle_graphs(self.memory_bytes / 4 * 3, now) {
+            GraphBuildNeed::Build
+        } else {
+            GraphBuildNeed::Nothing
+        }
     }
 
     /// The memory that builds may fill. The rest is left for updates.
@@ -253,12 +257,12 @@ impl<G> GraphCache<G> {
 
         self.last_sequence += 1;
         let id = (graph_ids_of_index(&range.start).start().0, self.last_sequence);
-        let entry = Entry {
+        let entry = GraphEntry {
             graph,
             index_spec: Bytes::copy_from_slice(index),
             planned_range: range.clone(),
             tracked_range: range.clone(),
-            built_up_to: range.start.clone(),
+            built_end_key: range.start.clone(),
             phase: Phase::Building,
             changed_keys: BTreeMap::new(),
             changed_bytes: 0,
@@ -283,7 +287,7 @@ impl<G> GraphCache<G> {
     ) -> Option<KeyRange> {
         self.last_sequence += 1;
         let entry = self.entries.get_mut(&id)?;
-        entry.built_up_to = built_up_to;
+        entry.built_end_key = built_up_to;
         entry.graph_bytes = graph_bytes;
         entry.last_used = now;
         // A locked key may get a new version, so searches must read it from the row store.
@@ -291,15 +295,15 @@ impl<G> GraphCache<G> {
             entry.mark_changed(key, self.last_sequence);
         }
 
-        let rest = KeyRange::new(entry.built_up_to.clone(), entry.planned_range.end.clone());
-        let has_room = self.make_room(self.build_memory_limit(), now);
+        let rest = KeyRange::new(entry.built_end_key.clone(), entry.planned_range.end.clone());
+        let has_room = self.evict_idle_graphs(self.build_memory_limit(), now);
         (has_room && rest.start < rest.end).then_some(rest)
     }
 
     /// Records that a build has failed. Its graph serves no key, and delays the next build of its range.
     pub fn abandon(&mut self, id: GraphId) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.built_up_to = entry.tracked_range.start.clone();
+            entry.built_end_key = entry.tracked_range.start.clone();
         }
     }
 
@@ -307,13 +311,13 @@ impl<G> GraphCache<G> {
     pub fn end_build(&mut self, id: GraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.phase = Phase::Ready;
-        entry.tracked_range.end = entry.built_up_to.clone();
+        entry.tracked_range.end = entry.built_end_key.clone();
 
         let planned_range = entry.planned_range.clone();
         let range = entry.tracked_range.clone();
         // An older graph is replaced if the new one covers its range, or if it is left from a failed build of that
         // range.
-        let is_replaced = |old: &Entry<G>| {
+        let is_replaced = |old: &GraphEntry<G>| {
             range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned_range)
         };
         self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
@@ -324,7 +328,7 @@ impl<G> GraphCache<G> {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         let is_due = entry.phase == Phase::Ready
             && now.since(entry.last_updated) >= MIN_UPDATE_INTERVAL
-            && entry.changed_in(range).next().is_some();
+            && entry.changed_keys_in(range).next().is_some();
         if is_due {
             entry.phase = Phase::Updating;
             entry.last_updated = now;
@@ -335,7 +339,7 @@ impl<G> GraphCache<G> {
     /// Returns the first `count` changed keys in `range`, each with the number of its last write. Call it before taking
     /// the snapshot that they are read from.
     pub fn next_changes(&self, id: GraphId, range: &KeyRange, count: usize) -> Vec<(Bytes, u64)> {
-        let changes = self.entries.get(&id).into_iter().flat_map(|entry| entry.changed_in(range));
+        let changes = self.entries.get(&id).into_iter().flat_map(|entry| entry.changed_keys_in(range));
         changes.take(count).map(|(key, write)| (key.clone(), *write)).collect()
     }
 
@@ -359,7 +363,7 @@ impl<G> GraphCache<G> {
             }
         }
 
-        if !self.make_room(self.memory_bytes, now) {
+        if !self.evict_idle_graphs(self.memory_bytes, now) {
             self.remove(id);
         }
     }
@@ -372,7 +376,7 @@ impl<G> GraphCache<G> {
     }
 
     /// Evicts idle graphs, the least recently used first, until less than `bytes` are used. Returns whether it could.
-    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
+    fn evict_idle_graphs(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes() >= bytes {
             let idle_graphs = self.entries.iter().filter(|(_, entry)| entry.is_idle(now));
             let Some(oldest) = idle_graphs.min_by_key(|(_, entry)| entry.last_used).map(|(id, _)| *id) else {

@@ -31,7 +31,7 @@ pub(crate) use recent::RecentVersions;
 
 /// The maximum number of changed keys, and of recent ones, that a search reads in addition to the graph's entries.
 /// Reading them takes about ten milliseconds.
-pub(crate) const MAX_OVERLAY_KEYS: usize = 2048;
+pub(crate) const MAX_KEYS_READ_OUTSIDE_GRAPH: usize = 2048;
 
 /// Computes the distance of an index entry's value from a query. `None` if the entry has no vector to compare.
 pub type DistanceToQuery = Box<dyn Fn(&[u8]) -> Option<f32>>;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp};
 
-use super::MAX_OVERLAY_KEYS;
+use super::MAX_KEYS_READ_OUTSIDE_GRAPH;
 
-/// The keys of the last [`MAX_OVERLAY_KEYS`] versions in a graph, by commit timestamp.
+/// The keys of the last [`MAX_KEYS_READ_OUTSIDE_GRAPH`] versions in a graph, by commit timestamp.
 #[derive(Default)]
 pub(crate) struct RecentVersions {
     versions: BTreeSet<(Timestamp, Bytes)>,
@@ -24,7 +24,7 @@ impl RecentVersions {
     /// Records that the graph has taken in the version of `key` that was committed at `commit_ts`.
     pub fn add(&mut self, key: Bytes, commit_ts: Timestamp) {
         self.versions.insert((commit_ts, key));
-        if self.versions.len() > MAX_OVERLAY_KEYS
+        if self.versions.len() > MAX_KEYS_READ_OUTSIDE_GRAPH
             && let Some((oldest, _)) = self.versions.pop_first()
         {
             self.raise_floor(oldest);
@@ -50,13 +50,13 @@ mod tests {
     fn a_snapshot_before_a_forgotten_version_is_refused() {
         let mut recent = RecentVersions::default();
         let all = KeyRange::default();
-        let last = MAX_OVERLAY_KEYS as u64 + 5;
+        let last = MAX_KEYS_READ_OUTSIDE_GRAPH as u64 + 5;
         for ts in 1..=last {
             recent.add(Bytes::from(ts.to_string()), Timestamp(ts));
         }
 
         assert_eq!(recent.newer_than(Timestamp(last - 1), &all), Some(vec![Bytes::from(last.to_string())]));
-        assert_eq!(recent.newer_than(Timestamp(5), &all).map(|keys| keys.len()), Some(MAX_OVERLAY_KEYS));
+        assert_eq!(recent.newer_than(Timestamp(5), &all).map(|keys| keys.len()), Some(MAX_KEYS_READ_OUTSIDE_GRAPH));
         assert_eq!(recent.newer_than(Timestamp(4), &all), None);
     }
 }

@@ -3,9 +3,9 @@
 use super::*;
 use crate::{CommitOptions, SpanOptions, Txn};
 
-const A: Bytes = Bytes::from_static(b"a");
-const B: Bytes = Bytes::from_static(b"b");
-const C: Bytes = Bytes::from_static(b"c");
+const KEY_A: Bytes = Bytes::from_static(b"a");
+const KEY_B: Bytes = Bytes::from_static(b"b");
+const KEY_C: Bytes = Bytes::from_static(b"c");
 
 /// Gives the store a safe point for an hour. Without a valid one, every read needs a request.
 fn grant_safe_point(local: &LocalKv, safe_point: Timestamp) {
@@ -13,20 +13,20 @@ fn grant_safe_point(local: &LocalKv, safe_point: Timestamp) {
     local.service.safe_point_granted(local.clock.now(), &grant);
 }
 
-/// Starts a store whose row cache holds `A` and `B`, each with itself as its value.
+/// Starts a store whose row cache holds `KEY_A` and `KEY_B`, each with itself as its value.
 async fn start_cached_store() -> LocalKv {
     let local = LocalKv::start(&[], None);
     grant_safe_point(&local, Timestamp::ZERO);
     let txn = local.client.begin().await.unwrap();
-    txn.put(A, A).unwrap();
-    txn.put(B, B).unwrap();
+    txn.put(KEY_A, KEY_A).unwrap();
+    txn.put(KEY_B, KEY_B).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
-    local.client.begin().await.unwrap().get(&A).await.unwrap();
+    local.client.begin().await.unwrap().get(&KEY_A).await.unwrap();
     local
 }
 
 fn scanned_keys(txn: &Txn) -> Option<Vec<Bytes>> {
-    let page = txn.scan_cached(&KeyRange::new(A, Bytes::from("z")), SpanOptions { limit: 10, reverse: false })?;
+    let page = txn.scan_cached(&KeyRange::new(KEY_A, Bytes::from("z")), SpanOptions { limit: 10, reverse: false })?;
     Some(page.rows.into_pairs().map(|(key, _)| key).collect())
 }
 
@@ -36,12 +36,12 @@ async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
     let local = start_cached_store().await;
     let txn = local.client.begin().await.unwrap();
     let earlier = txn.as_statement();
-    txn.delete(A).unwrap();
-    txn.put(C, C).unwrap();
-    assert_eq!(txn.get_cached(&[C, A, B]), Some(vec![Some(C), None, Some(B)]));
-    assert_eq!(scanned_keys(&txn), Some(vec![B, C]));
-    assert_eq!(earlier.get_cached(&[C, A]), Some(vec![None, Some(A)]));
-    assert_eq!(scanned_keys(&earlier), Some(vec![A, B]));
+    txn.delete(KEY_A).unwrap();
+    txn.put(KEY_C, KEY_C).unwrap();
+    assert_eq!(txn.get_cached(&[KEY_C, KEY_A, KEY_B]), Some(vec![Some(KEY_C), None, Some(KEY_B)]));
+    assert_eq!(scanned_keys(&txn), Some(vec![KEY_B, KEY_C]));
+    assert_eq!(earlier.get_cached(&[KEY_C, KEY_A]), Some(vec![None, Some(KEY_A)]));
+    assert_eq!(scanned_keys(&earlier), Some(vec![KEY_A, KEY_B]));
 }
 
 /// The cache declines (`None`) reads at the special timestamps, at a fresh snapshot, and below the GC safe point.
@@ -49,11 +49,11 @@ async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
 async fn special_and_collected_timestamps_need_a_request() {
     let local = start_cached_store().await;
     let txn = local.client.begin().await.unwrap();
-    assert_eq!(txn.get_cached(&[C]), Some(vec![None]));
+    assert_eq!(txn.get_cached(&[KEY_C]), Some(vec![None]));
     for ts in [Timestamp::ZERO, Timestamp::MAX] {
-        assert_eq!(local.client.begin_at(ts).get_cached(&[C]), None);
+        assert_eq!(local.client.begin_at(ts).get_cached(&[KEY_C]), None);
     }
-    assert_eq!(txn.at_fresh_snapshot().get_cached(&[C]), None);
+    assert_eq!(txn.at_fresh_snapshot().get_cached(&[KEY_C]), None);
     grant_safe_point(&local, txn.start_ts().next());
-    assert_eq!((txn.get_cached(&[C]), scanned_keys(&txn)), (None, None));
+    assert_eq!((txn.get_cached(&[KEY_C]), scanned_keys(&txn)), (None, None));
 }

@@ -24,7 +24,7 @@ impl FaultyRpc {
     fn deliver_later(&self, request: KvRequest) {
         let service = self.service.clone();
         let pause = self.clock.sleep(Duration::from_millis(self.random_below(40)));
-        LocalSpawn.spawn(
+        LocalSpawner.spawn(
             async move {
                 pause.await;
                 service.call(request).await;
@@ -65,16 +65,16 @@ impl Rpc for FaultyRpc {
     }
 }
 
-const ACCOUNTS: u64 = 9;
+const ACCOUNT_COUNT: u64 = 9;
 const INITIAL_BALANCE: i64 = 100;
-const WORKERS: u64 = 6;
+const WORKER_COUNT: u64 = 6;
 const TRANSFERS: u64 = 25;
 
-fn account(n: u64) -> Bytes {
+fn account_key(n: u64) -> Bytes {
     Bytes::from(format!("{}account", ["a", "b", "c", "h", "i", "j", "t", "u", "v"][n as usize]))
 }
 
-fn receipt(worker: u64, n: u64) -> Bytes {
+fn receipt_key(worker: u64, n: u64) -> Bytes {
     Bytes::from(format!("{}receipt{worker}.{n:03}", ["a", "h", "t"][(n % 3) as usize]))
 }
 
@@ -85,15 +85,15 @@ fn parse_balance(value: Option<Bytes>) -> i64 {
 /// Makes one attempt to transfer money between two random accounts, which may lie in different regions.
 async fn transfer(client: &Client, wire: &FaultyRpc, receipt: Bytes) -> Result<(), Error> {
     let txn = client.begin().await?;
-    let from = wire.random_below(ACCOUNTS);
-    let to = wire.random_below(ACCOUNTS);
+    let from = wire.random_below(ACCOUNT_COUNT);
+    let to = wire.random_below(ACCOUNT_COUNT);
     let amount = wire.random_below(5) as i64;
 
-    let from_balance = parse_balance(txn.get(&account(from)).await?);
-    let to_balance = parse_balance(txn.get(&account(to)).await?);
+    let from_balance = parse_balance(txn.get(&account_key(from)).await?);
+    let to_balance = parse_balance(txn.get(&account_key(to)).await?);
     if from != to {
-        txn.put(account(from), (from_balance - amount).to_string())?;
-        txn.put(account(to), (to_balance + amount).to_string())?;
+        txn.put(account_key(from), (from_balance - amount).to_string())?;
+        txn.put(account_key(to), (to_balance + amount).to_string())?;
     }
     txn.insert(receipt, "done")?;
     txn.commit(CommitOptions::default()).await.map(|_| ())
@@ -121,8 +121,8 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
 
     let setup = local.client.begin().await.unwrap();
-    for n in 0..ACCOUNTS {
-        setup.put(account(n), INITIAL_BALANCE.to_string()).unwrap();
+    for n in 0..ACCOUNT_COUNT {
+        setup.put(account_key(n), INITIAL_BALANCE.to_string()).unwrap();
     }
     setup.commit(CommitOptions::default()).await.unwrap();
 
@@ -132,15 +132,15 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
         async move {
             let mut outcomes = Vec::new();
             for n in 0..TRANSFERS {
-                let outcome = transfer(&client, &wire, receipt(worker, n)).await;
-                outcomes.push((receipt(worker, n), outcome));
+                let outcome = transfer(&client, &wire, receipt_key(worker, n)).await;
+                outcomes.push((receipt_key(worker, n), outcome));
                 let snapshot = client.begin().await.unwrap();
-                assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNTS as i64 * INITIAL_BALANCE), "seed {seed}");
+                assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNT_COUNT as i64 * INITIAL_BALANCE), "seed {seed}");
             }
             outcomes
         }
     };
-    let workers = (0..WORKERS).map(|n| tokio::runtime::Handle::current().spawn(worker(n)));
+    let workers = (0..WORKER_COUNT).map(|n| tokio::runtime::Handle::current().spawn(worker(n)));
 
     // Each transfer has also inserted a receipt, which shows whether it was committed.
     let mut committed = 0;

@@ -83,7 +83,7 @@ impl LocalKv {
     #[cfg(test)]
     fn start_in_virtual_time(boundaries: &[Bytes], config: ClientConfig) -> Self {
         let (time, virtual_time) = tokio::sync::watch::channel(Instant::default());
-        LocalSpawn.spawn(Box::pin(async move {
+        LocalSpawner.spawn(Box::pin(async move {
             loop {
                 for _ in 0..16 {
                     tokio::task::yield_now().await;
@@ -104,21 +104,21 @@ impl LocalKv {
         config: ClientConfig,
     ) -> Self {
         let regions: Arc<Vec<Arc<Region>>> = Arc::new(regions_split_at(boundaries));
-        let spawn: Arc<dyn Spawn> = Arc::new(LocalSpawn);
+        let spawn: Arc<dyn Spawn> = Arc::new(LocalSpawner);
         let pd = Arc::new(LocalPd::new(regions.clone(), clock.clone()));
         let store = Arc::new(LocalStore {
             regions,
             engine: MemoryEngine::new(),
             write_mutex: Mutex::new(()),
             term: AtomicU64::new(TERM.0),
-            tenure: Mutex::default(),
+            leader_tenure: Mutex::default(),
             replication_gate: Default::default(),
             refuse_every_nth_proposal: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
         });
 
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
-        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_requests: AtomicU64::new(0) });
+        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_prewrite_count: AtomicU64::new(0) });
         let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
         // The service needs the client to check commits against its serializable reads.
         let is_restart = false;
@@ -128,7 +128,7 @@ impl LocalKv {
 
     /// Returns the number of requests with sorted writes that the client has sent.
     pub fn sorted_requests(&self) -> u64 {
-        self.rpc.sorted_requests.load(Ordering::SeqCst)
+        self.rpc.sorted_prewrite_count.load(Ordering::SeqCst)
     }
 
     /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
@@ -139,7 +139,7 @@ impl LocalKv {
 
     /// Moves all regions to a later term, as if another store had led them in between.
     pub fn elect_again(&self) {
-        self.store.tenure.lock().elected_at = Some(self.clock.now());
+        self.store.leader_tenure.lock().elected_at = Some(self.clock.now());
         self.store.term.fetch_add(2, Ordering::SeqCst);
     }
 }
@@ -164,7 +164,7 @@ struct LocalStore {
     engine: MemoryEngine,
     write_mutex: Mutex<()>,
     term: AtomicU64,
-    tenure: Mutex<raftstore::Tenure>,
+    leader_tenure: Mutex<raftstore::Tenure>,
     /// Proposals wait while a test holds this lock for writing.
     replication_gate: tokio::sync::RwLock<()>,
     /// One in this many proposals is refused; zero means none.
@@ -173,7 +173,7 @@ struct LocalStore {
 }
 
 impl LocalStore {
-    fn find(&self, target: &Target) -> Result<Arc<Region>, RegionError> {
+    fn find_region(&self, target: &Target) -> Result<Arc<Region>, RegionError> {
         let region = self.regions.iter().find(|region| region.id == target.region);
         let region = region.ok_or_else(|| RegionError::region_not_found(target.region))?;
         if region.epoch != target.epoch {
@@ -184,7 +184,7 @@ impl LocalStore {
 }
 
 /// Applies a proposal's batch to an engine. Must not be called concurrently.
-pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
+pub(crate) fn apply_batch(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
     let snapshot = engine.snapshot();
     let mut ops = Vec::with_capacity(batch.ops.len());
     for op in batch.ops {
@@ -228,7 +228,7 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
 #[async_trait]
 impl RegionStore for LocalStore {
     fn tenure(&self, _region: RegionId) -> raftstore::Tenure {
-        self.tenure.lock().clone()
+        self.leader_tenure.lock().clone()
     }
 
     fn compaction_debt(&self) -> u32 {
@@ -244,7 +244,7 @@ impl RegionStore for LocalStore {
     }
 
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
-        Some(self.find(target).map(|region| RegionSnapshot {
+        Some(self.find_region(target).map(|region| RegionSnapshot {
             engine: self.engine.snapshot(),
             region,
             term: Term(self.term.load(Ordering::SeqCst)),
@@ -257,7 +257,7 @@ impl RegionStore for LocalStore {
     }
 
     fn leased(&self, target: &Target) -> Option<Arc<Region>> {
-        self.find(target).ok()
+        self.find_region(target).ok()
     }
 
     fn observe(&self, observer: Arc<dyn Observer>) {
@@ -296,7 +296,7 @@ impl RegionStore for LocalStore {
         }
 
         // A test may have every n-th proposal refused, as after a region split.
-        let region = self.find(target)?;
+        let region = self.find_region(target)?;
         let refuse_every_nth_proposal = self.refuse_every_nth_proposal.load(Ordering::SeqCst);
         let proposal_number = self.proposal_count.fetch_add(1, Ordering::SeqCst);
         if refuse_every_nth_proposal > 0 && proposal_number.is_multiple_of(refuse_every_nth_proposal) {
@@ -304,7 +304,7 @@ impl RegionStore for LocalStore {
         }
 
         let _write_guard = self.write_mutex.lock();
-        apply(&self.engine, batch).map_err(|e| ProposeError::Unknown(e.to_string()))
+        apply_batch(&self.engine, batch).map_err(|e| ProposeError::Unknown(e.to_string()))
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
@@ -332,7 +332,7 @@ impl RegionStore for LocalStore {
 
 struct LocalRpc {
     service: Service,
-    sorted_requests: AtomicU64,
+    sorted_prewrite_count: AtomicU64,
 }
 
 #[async_trait]
@@ -342,7 +342,7 @@ impl Rpc for LocalRpc {
             return Err(RpcError::Unreachable(store, "there is one store only".into()));
         }
         if let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body {
-            self.sorted_requests.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
+            self.sorted_prewrite_count.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
         }
         Ok(self.service.call(request).await)
     }
@@ -394,9 +394,9 @@ impl Clock for LocalClock {
     }
 }
 
-struct LocalSpawn;
+struct LocalSpawner;
 
-impl Spawn for LocalSpawn {
+impl Spawn for LocalSpawner {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         // Without a runtime the process is shutting down, so the task is dropped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -416,10 +416,10 @@ pub struct LocalPd {
     clock: Arc<LocalClock>,
     last_ts: AtomicU64,
     next_id: AtomicU64,
-    catalog: Mutex<CatalogLeases>,
+    catalog_leases: Mutex<CatalogLeases>,
     published_version: tokio::sync::watch::Sender<u64>,
     catalog_version_acknowledged: tokio::sync::Notify,
-    deadlocks: Mutex<Detector>,
+    deadlock_detector: Mutex<Detector>,
     safe_point: AtomicU64,
     service_safe_points: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
 }
@@ -428,7 +428,7 @@ pub struct LocalPd {
 struct CatalogLeases {
     published_version: u64,
     /// For each gateway: its catalog version and the end of its lease.
-    gateways: BTreeMap<u64, (u64, Timestamp)>,
+    leases_by_gateway: BTreeMap<u64, (u64, Timestamp)>,
 }
 
 impl LocalPd {
@@ -438,10 +438,10 @@ impl LocalPd {
             clock,
             last_ts: AtomicU64::new(0),
             next_id: AtomicU64::new(1000),
-            catalog: Mutex::default(),
+            catalog_leases: Mutex::default(),
             published_version: tokio::sync::watch::Sender::new(0),
             catalog_version_acknowledged: tokio::sync::Notify::new(),
-            deadlocks: Mutex::default(),
+            deadlock_detector: Mutex::default(),
             safe_point: AtomicU64::new(0),
             service_safe_points: Mutex::default(),
         }
@@ -459,7 +459,7 @@ impl LocalPd {
         self.safe_point.fetch_max(to.0, Ordering::SeqCst);
     }
 
-    fn status(region: &Region) -> RegionStatus {
+    fn region_status(region: &Region) -> RegionStatus {
         RegionStatus {
             region: Some(region.into()),
             leader: region.peers.first().map(|&p| p.into()),
@@ -489,12 +489,12 @@ impl Pd for LocalPd {
 
     async fn region_of(&self, key: &[u8]) -> Result<RegionStatus, PdError> {
         let region = self.regions.iter().find(|region| region.range.contains(key)).expect("the regions cover all keys");
-        Ok(Self::status(region))
+        Ok(Self::region_status(region))
     }
 
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError> {
         let inside = self.regions.iter().filter(|region| region.range.intersect(range).is_some());
-        Ok(inside.take(limit as usize).map(|region| Self::status(region)).collect())
+        Ok(inside.take(limit as usize).map(|region| Self::region_status(region)).collect())
     }
 
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
@@ -525,7 +525,7 @@ impl Pd for LocalPd {
     }
 
     async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError> {
-        Ok(self.deadlocks.lock().report(STORE.0, waits, self.clock.now()))
+        Ok(self.deadlock_detector.lock().report(STORE.0, waits, self.clock.now()))
     }
 
     async fn catalog_lease(
@@ -537,7 +537,7 @@ impl Pd for LocalPd {
         // Record the gateway's version at once, and wake the publishers that wait for it.
         let mut published = self.published_version.subscribe();
         let expires = || Timestamp::new(self.now().physical_ms() + CATALOG_LEASE.as_millis() as u64, 0);
-        self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
+        self.catalog_leases.lock().leases_by_gateway.insert(gateway, (acknowledged, expires()));
         self.catalog_version_acknowledged.notify_waiters();
 
         // Long poll: answer when a newer catalog version is published, or after `wait`.
@@ -546,8 +546,8 @@ impl Pd for LocalPd {
 
         // The lease counts from the response.
         let expires = expires();
-        let mut catalog = self.catalog.lock();
-        catalog.gateways.insert(gateway, (acknowledged, expires));
+        let mut catalog = self.catalog_leases.lock();
+        catalog.leases_by_gateway.insert(gateway, (acknowledged, expires));
         Ok(CatalogLeaseResponse { published_version: catalog.published_version, expires_at: expires.0, change: None })
     }
 
@@ -591,18 +591,18 @@ impl Pd for LocalPd {
 
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError> {
         let now = self.now();
-        Ok(self.catalog.lock().gateways.get(&gateway).is_some_and(|(_, expires)| *expires > now))
+        Ok(self.catalog_leases.lock().leases_by_gateway.get(&gateway).is_some_and(|(_, expires)| *expires > now))
     }
 
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError> {
         let now = self.now();
-        let catalog = self.catalog.lock();
-        let alive = catalog.gateways.iter().filter(|(_, (_, expires))| *expires > now);
+        let catalog = self.catalog_leases.lock();
+        let alive = catalog.leases_by_gateway.iter().filter(|(_, (_, expires))| *expires > now);
         Ok(alive.map(|(gateway, _)| *gateway).collect())
     }
 
     async fn publish_catalog(&self, version: u64, _entry: Bytes) -> Result<(), PdError> {
-        self.catalog.lock().published_version = version;
+        self.catalog_leases.lock().published_version = version;
         self.published_version.send_replace(version);
         loop {
             // Listen before the check, so that an acknowledgement in between is not missed.
@@ -611,7 +611,9 @@ impl Pd for LocalPd {
             let lagging_lease_end = |&(acked_version, expires): &(u64, Timestamp)| {
                 (acked_version < version && expires > now).then_some(expires)
             };
-            let Some(lease_end) = self.catalog.lock().gateways.values().filter_map(lagging_lease_end).max() else {
+            let Some(lease_end) =
+                self.catalog_leases.lock().leases_by_gateway.values().filter_map(lagging_lease_end).max()
+            else {
                 return Ok(());
             };
 

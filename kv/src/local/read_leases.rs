@@ -9,7 +9,9 @@ use proto::{
 };
 
 use super::*;
-use crate::{CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, service::READ_LEASE};
+use crate::{
+    CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, service::READ_LEASE_DURATION,
+};
 
 const TABLE: u32 = FIRST_USER_TABLE;
 const QUIET_PERIOD: Duration = Duration::from_millis(200);
@@ -44,19 +46,19 @@ async fn write(local: &LocalKv, table: u32) -> Timestamp {
 }
 
 /// Starts a store that has just granted a lease on `TABLE`, and returns the end of that lease.
-async fn start(plant: PlantedSlot) -> (LocalKv, Instant) {
+async fn start_leased_store(plant: PlantedSlot) -> (LocalKv, Instant) {
     let local = LocalKv::start_in_virtual_time(&[], ClientConfig { plant, ..ClientConfig::default() });
     let limits = CacheLimits { read_leases: ReadLeaseLimits { quiet_period: QUIET_PERIOD }, ..CacheLimits::default() };
     let local = LocalKv { service: local.service.with_caches(limits), ..local };
     write(&local, TABLE).await;
     assert!(gets_lease_after_quiet_period(&local, TABLE).await);
-    let end = local.clock.now() + READ_LEASE;
+    let end = local.clock.now() + READ_LEASE_DURATION;
     (local, end)
 }
 
 #[tokio::test]
 async fn only_a_write_of_the_leased_table_waits_and_stops_renewals() {
-    let (local, end) = start(PlantedSlot::default()).await;
+    let (local, end) = start_leased_store(PlantedSlot::default()).await;
     write(&local, TABLE + 1).await;
     assert!(local.clock.now() < end && gets_lease(&local, TABLE).await);
     write(&local, TABLE).await;
@@ -67,7 +69,7 @@ async fn only_a_write_of_the_leased_table_waits_and_stops_renewals() {
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn a_write_under_a_lease_is_found() {
-    let (local, end) = start(PlantedSlot::of(crate::planted::Planted::WriteUnderReadLease)).await;
+    let (local, end) = start_leased_store(PlantedSlot::of(crate::planted::Planted::WriteUnderReadLease)).await;
     write(&local, TABLE).await;
     assert!(local.clock.now() < end);
 }
@@ -75,10 +77,10 @@ async fn a_write_under_a_lease_is_found() {
 /// While a write of a table is held back in replication, no read lease on that table is granted.
 #[tokio::test]
 async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_applied() {
-    let (local, _) = start(PlantedSlot::default()).await;
+    let (local, _) = start_leased_store(PlantedSlot::default()).await;
     let gate = local.store.replication_gate.write().await;
     let ask = async {
-        local.clock.sleep(READ_LEASE).await;
+        local.clock.sleep(READ_LEASE_DURATION).await;
         assert!(!gets_lease_after_quiet_period(&local, TABLE + 1).await);
         drop(gate);
     };
@@ -91,7 +93,7 @@ async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_appli
 #[tokio::test]
 async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
     for is_exact in [false, true] {
-        let (local, _) = start(PlantedSlot::default()).await;
+        let (local, _) = start_leased_store(PlantedSlot::default()).await;
         let start_ts = local.pd.now().0;
         let early_ts = local.pd.now().0;
         let other_commit = write(&local, TABLE + 1).await;
@@ -117,9 +119,9 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
 /// waits for its end.
 #[tokio::test]
 async fn handovers_range_deletions_and_loads_respect_a_lease() {
-    let (local, end) = start(PlantedSlot::default()).await;
+    let (local, end) = start_leased_store(PlantedSlot::default()).await;
     let handover = local.service.lock_lease_handover(&local.store.regions[0], TERM, Instant::default());
-    assert!(Duration::from_micros(handover.remaining_us) >= READ_LEASE);
+    assert!(Duration::from_micros(handover.remaining_us) >= READ_LEASE_DURATION);
     let range = Some((&table_range(SQL_KEYSPACE, TABLE)).into());
     let delete = Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range });
     assert!(call(&local, delete.clone()).await.region_error.is_some());

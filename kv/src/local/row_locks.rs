@@ -32,7 +32,7 @@ async fn write(client: &Client, pairs: &[(&str, &str)]) {
     }
 }
 
-async fn update(txn: &Txn, keys: &[&str]) -> Result<Vec<Option<String>>, Error> {
+async fn lock_for_update(txn: &Txn, keys: &[&str]) -> Result<Vec<Option<String>>, Error> {
     let keys: Vec<Bytes> = keys.iter().map(|key| b(key)).collect();
     let rows = txn.lock_rows(&keys, &lock(RowLockMode::Update)).await?;
     Ok(rows.into_iter().map(|row| row.value.map(|value| String::from_utf8(value.to_vec()).unwrap())).collect())
@@ -56,7 +56,7 @@ async fn run_increments(local: &LocalKv) -> Vec<Result<(), Error>> {
             let txn = client.begin().await.unwrap();
             let keys = if at.is_multiple_of(2) { vec!["a", "z"] } else { vec!["a"] };
             for key in keys {
-                let old: u64 = update(&txn, &[key]).await.unwrap()[0].clone().unwrap().parse().unwrap();
+                let old: u64 = lock_for_update(&txn, &[key]).await.unwrap()[0].clone().unwrap().parse().unwrap();
                 txn.put(b(key), b(&(old + 1).to_string())).unwrap();
             }
             commit(&txn).await
@@ -102,7 +102,7 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     write(&local.client, &[("a", "1")]).await;
     let txn = local.client.begin().await.unwrap();
     write(&local.client, &[("a", "2")]).await;
-    assert_eq!(update(&txn, &["a", "none"]).await, Ok(vec![Some("2".into()), None]));
+    assert_eq!(lock_for_update(&txn, &["a", "none"]).await, Ok(vec![Some("2".into()), None]));
     assert_eq!(txn.get(b"a").await.unwrap(), Some(b("1")), "the snapshot stays");
     assert_eq!(txn.at_fresh_snapshot().get(b"a").await.unwrap(), Some(b("2")));
     let other = local.client.begin().await.unwrap();
@@ -110,7 +110,7 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     assert!(matches!(commit(&other).await, Err(Error::Conflict { .. })));
     write(&local.client, &[("none", "there")]).await;
     txn.put(b("a"), b("4")).unwrap();
-    assert_eq!(update(&txn, &["a"]).await, Ok(single_value("4")), "its own write");
+    assert_eq!(lock_for_update(&txn, &["a"]).await, Ok(single_value("4")), "its own write");
     commit(&txn).await.unwrap();
     write(&local.client, &[("a", "5")]).await;
 }
@@ -122,7 +122,7 @@ async fn nowait_skip_and_a_time_limit() {
     write(&local.client, &[("a", "1"), ("b", "2")]).await;
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
-    update(&first, &["a"]).await.unwrap();
+    lock_for_update(&first, &["a"]).await.unwrap();
     let on_locked = |on_locked| RowLock { on_locked, ..lock(RowLockMode::NoKeyUpdate) };
     let keys = [b("a"), b("b")];
     let refused = second.lock_rows(&keys, &on_locked(OnLocked::Refuse)).await;
@@ -134,7 +134,7 @@ async fn nowait_skip_and_a_time_limit() {
     let key_share = RowLock { on_locked: OnLocked::Refuse, ..lock(RowLockMode::KeyShare) };
     assert!(second.lock_rows(&keys[..1], &key_share).await.is_err(), "UPDATE excludes even KEY SHARE");
     first.rollback();
-    assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
+    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
 /// A rollback to a savepoint releases the row locked after it ("e"), and keeps the one locked before ("a").
@@ -144,12 +144,12 @@ async fn a_savepoint_gives_up_what_was_locked_since() {
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
-    update(&first, &["a"]).await.unwrap();
+    lock_for_update(&first, &["a"]).await.unwrap();
     let savepoint = first.savepoint();
-    update(&first, &["e"]).await.unwrap();
+    lock_for_update(&first, &["e"]).await.unwrap();
     first.roll_back_to(&savepoint).await.unwrap();
-    assert_eq!(update(&second, &["e"]).await, Ok(single_value("2")));
-    let mut waiting = Box::pin(update(&second, &["a"]));
+    assert_eq!(lock_for_update(&second, &["e"]).await, Ok(single_value("2")));
+    let mut waiting = Box::pin(lock_for_update(&second, &["a"]));
     assert!(waiting.as_mut().now_or_never().is_none());
     first.rollback();
     assert_eq!(waiting.await, Ok(single_value("1")));
@@ -162,14 +162,14 @@ async fn deadlock_aborts_youngest_txn() {
     write(&local.client, &[("a", "1"), ("z", "2")]).await;
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
-    update(&first, &["a"]).await.unwrap();
-    update(&second, &["z"]).await.unwrap();
+    lock_for_update(&first, &["a"]).await.unwrap();
+    lock_for_update(&second, &["z"]).await.unwrap();
     let crossed = async {
-        let failed = update(&second, &["a"]).await;
+        let failed = lock_for_update(&second, &["a"]).await;
         second.rollback();
         failed
     };
-    let (older, younger) = futures::join!(update(&first, &["z"]), crossed);
+    let (older, younger) = futures::join!(lock_for_update(&first, &["z"]), crossed);
     assert_eq!(older, Ok(single_value("2")));
     let Err(Error::Deadlock(deadlock)) = younger else { panic!("{younger:?}") };
     assert_eq!((deadlock.victim, deadlock.cycle.len()), (second.start_ts(), 2));
@@ -201,18 +201,19 @@ async fn stale_waiter_hides_no_deadlock() {
     let second = begin().await;
     let third = begin().await;
 
-    update(&first, &["a"]).await.unwrap();
-    update(&second, &["c"]).await.unwrap();
-    update(&third, &["b", "e"]).await.unwrap();
+    lock_for_update(&first, &["a"]).await.unwrap();
+    lock_for_update(&second, &["c"]).await.unwrap();
+    lock_for_update(&third, &["b", "e"]).await.unwrap();
 
     // Leave an abandoned entry in the lock queue, as a waiter does at the old leader after a leader change.
     assert!(call_store(&local, lock_request("c", third.start_ts())).now_or_never().is_none());
     let crossed = async {
-        let outcome = update(&third, &["a"]).await;
+        let outcome = lock_for_update(&third, &["a"]).await;
         third.rollback();
         outcome
     };
-    let (older, also, youngest) = futures::join!(update(&first, &["b"]), update(&second, &["e"]), crossed);
+    let (older, also, youngest) =
+        futures::join!(lock_for_update(&first, &["b"]), lock_for_update(&second, &["e"]), crossed);
 
     assert_eq!((older, also), (Ok(single_value("3")), Ok(single_value("4"))));
     let Err(Error::Deadlock(deadlock)) = youngest else { panic!("{youngest:?}") };
@@ -241,7 +242,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
         share(third.clone()).await.unwrap();
         local.elect_again();
         let other = local.client.begin().await.unwrap();
-        assert_eq!(update(&other, &["a"]).await, Ok(single_value("2")));
+        assert_eq!(lock_for_update(&other, &["a"]).await, Ok(single_value("2")));
         other.rollback();
         if writes {
             third.put(b("e"), b("4")).unwrap();
@@ -303,7 +304,7 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
         gate.check_reached.notified().await;
         local.client.release_rows_in_background(txn.start_ts(), [(STORE, vec![b("a")])]);
         let next = local.client.begin().await.unwrap();
-        update(&next, &["a"]).await.unwrap();
+        lock_for_update(&next, &["a"]).await.unwrap();
         gate.gate.close();
         next.get(b"e").await.unwrap()
     };
@@ -338,12 +339,12 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     write(&client, &[("a", "1"), ("e", "2")]).await;
     let first = client.begin().await.unwrap();
     let second = client.begin().await.unwrap();
-    update(&first, &["a"]).await.unwrap();
-    let waited = tokio::time::timeout(Duration::from_millis(1500), update(&second, &["a"])).await;
+    lock_for_update(&first, &["a"]).await.unwrap();
+    let waited = tokio::time::timeout(Duration::from_millis(1500), lock_for_update(&second, &["a"])).await;
     assert!(waited.is_err(), "it is still locked after many times its time to live");
     // Stop the keep-alives, as if the transaction's node had died.
     drop(first);
-    assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
+    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
 /// A transaction that stops waiting for a row and rolls back does not block later ones.
@@ -353,16 +354,16 @@ async fn cancelled_wait_leaves_no_lock() {
     write(&local.client, &[("a", "1")]).await;
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
-    update(&first, &["a"]).await.unwrap();
+    lock_for_update(&first, &["a"]).await.unwrap();
     {
-        let mut waiting = Box::pin(update(&second, &["a"]));
+        let mut waiting = Box::pin(lock_for_update(&second, &["a"]));
         assert!(waiting.as_mut().now_or_never().is_none());
     }
     second.rollback();
     first.put(b("a"), b("2")).unwrap();
     commit(&first).await.unwrap();
     let third = local.client.begin().await.unwrap();
-    assert_eq!(update(&third, &["a"]).await, Ok(single_value("2")));
+    assert_eq!(lock_for_update(&third, &["a"]).await, Ok(single_value("2")));
 }
 
 /// Prewrites "a" without taking its row lock, then requests that row lock for another transaction. Returns the
@@ -422,7 +423,7 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
     write(&local.client, &[("a", "old")]).await;
 
     let writer = local.client.begin().await.unwrap();
-    update(&writer, &["a"]).await.unwrap();
+    lock_for_update(&writer, &["a"]).await.unwrap();
     let start_ts = writer.start_ts().0;
     let mutations = vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }];
     call_store(
@@ -438,9 +439,9 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
     assert!(call_store(&local, Body::Commit(request)).now_or_never().is_none());
 
     let next = local.client.begin().await.unwrap();
-    let patience = Duration::from_millis(100);
-    let read = tokio::time::timeout(patience, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
-    let lock = tokio::time::timeout(patience, update(&next, &["a"])).await == Ok(Ok(single_value("new")));
+    let max_wait = Duration::from_millis(100);
+    let read = tokio::time::timeout(max_wait, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
+    let lock = tokio::time::timeout(max_wait, lock_for_update(&next, &["a"])).await == Ok(Ok(single_value("new")));
 
     if is_decided {
         assert_eq!(earlier_reader.get(b"a").await, Ok(Some(b("old"))));
@@ -490,8 +491,8 @@ async fn finds_unlocked_duplicate(plant: PlantedSlot) -> bool {
     txn.inner.state.lock().has_unlocked_inserts = true;
     txn.insert(b("a"), b("2")).unwrap();
     txn.insert(b("b"), b("2")).unwrap();
-    assert_eq!(update(&txn, &["b"]).await, Ok(single_value("2")));
-    update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: b("a") })
+    assert_eq!(lock_for_update(&txn, &["b"]).await, Ok(single_value("2")));
+    lock_for_update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: b("a") })
 }
 
 #[tokio::test]
@@ -508,7 +509,7 @@ async fn the_leader_locks_the_first_free_candidates_and_no_others() {
     write(&local.client, &["a", "e", "f", "g", "h", "i", "k"].map(|key| (key, key))).await;
     let holder = local.client.begin().await.unwrap();
     let txn = local.client.begin().await.unwrap();
-    update(&holder, &["h", "k"]).await.unwrap();
+    lock_for_update(&holder, &["h", "k"]).await.unwrap();
     let skip = RowLock { on_locked: OnLocked::Skip, ..lock(RowLockMode::Update) };
     let values = |rows: Vec<crate::LockedRow>| Vec::from_iter(rows.into_iter().map(|row| row.value));
     let rows = txn.lock_first_free(&["k", "i", "j", "h", "g", "e", "f"].map(b), 2, &skip).await.unwrap();

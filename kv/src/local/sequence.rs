@@ -17,7 +17,7 @@ async fn draw(local: &LocalKv, definition: SequenceDefinition, count: u64) -> Se
     local.client.call_sequence(request(definition, count)).await.unwrap().unwrap()
 }
 
-async fn stored(local: &LocalKv) -> i64 {
+async fn stored_last_value(local: &LocalKv) -> i64 {
     Value::decode(&local.client.get_latest(&KEY).await.unwrap().unwrap()).unwrap().last
 }
 
@@ -28,7 +28,7 @@ async fn the_reserve_is_refilled_ahead_of_need() {
     for value in 1..=100 {
         assert_eq!(draw(&local, SERIAL_DEFINITION, 1).await.last_value, value);
         let refill = async {
-            while stored(&local).await < value + 16 {
+            while stored_last_value(&local).await < value + 16 {
                 tokio::task::yield_now().await;
             }
         };
@@ -45,12 +45,12 @@ async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
     futures::future::join_all((1..=100).map(|count| draw(&local, SERIAL_DEFINITION, count))).await;
     local.refuse_one_of(0);
     let guard = local.service.flush_sequences(&KeyRange::default()).await;
-    assert_eq!(stored(&local).await, 5050);
-    assert_eq!((draw(&local, SERIAL_DEFINITION, 1).await.last_value, stored(&local).await), (5051, 5051));
+    assert_eq!(stored_last_value(&local).await, 5050);
+    assert_eq!((draw(&local, SERIAL_DEFINITION, 1).await.last_value, stored_last_value(&local).await), (5051, 5051));
     drop(guard);
     draw(&local, SERIAL_DEFINITION, 1).await;
     local.client.flush_sequences(KeyRange::default()).await.unwrap();
-    assert_eq!(stored(&local).await, 5052);
+    assert_eq!(stored_last_value(&local).await, 5052);
 }
 
 /// The values reserved in memory are given up when the increment changes, or a transaction writes the sequence's key.
@@ -60,7 +60,7 @@ async fn a_reserve_ends_with_its_version_and_its_definition() {
     draw(&local, SERIAL_DEFINITION, 1).await;
     let by_hundred = SequenceDefinition { increment: 100, ..SERIAL_DEFINITION };
     assert_eq!(draw(&local, by_hundred, 1).await.last_value, 101);
-    assert!(stored(&local).await >= 101);
+    assert!(stored_last_value(&local).await >= 101);
     let txn = local.client.begin().await.unwrap();
     txn.put(KEY, Value { last: 7, called: true }.encode()).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();

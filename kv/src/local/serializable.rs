@@ -28,7 +28,7 @@ async fn begin(local: &LocalKv) -> Txn {
     local.client.begin_serializable().await.unwrap()
 }
 
-async fn count(txn: &Txn, start: &str, end: &str) -> usize {
+async fn count_rows(txn: &Txn, start: &str, end: &str) -> usize {
     let mut scan = txn.scan(ScanOptions { range: KeyRange::new(b(start), b(end)), ..ScanOptions::default() });
     let mut rows = 0;
     while let Some(page) = scan.next_page().await.unwrap() {
@@ -54,7 +54,7 @@ async fn txn_with_stale_read(local: &LocalKv, keys: &[&str]) -> Txn {
     txn
 }
 
-fn conflict(key: &str) -> Result<(), Error> {
+fn read_conflict_on(key: &str) -> Result<(), Error> {
     Err(Error::ReadConflict { key: b(key) })
 }
 
@@ -77,7 +77,7 @@ async fn write_skew_commits_only_one() {
             second.put(b("y"), b("2")).unwrap();
         }
 
-        assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), conflict(one)));
+        assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), read_conflict_on(one)));
         let after = local.client.begin().await.unwrap();
         assert_eq!(after.get(two.as_bytes()).await.unwrap(), Some(b("1")));
         assert_eq!(after.get(b"y").await.unwrap(), None);
@@ -94,15 +94,15 @@ async fn absent_keys_count_as_reads() {
     assert_eq!(keys.get_many(&[b("a2"), b("z")]).await.unwrap(), [None, None]);
     keys.put(b("sum"), b("0")).unwrap();
     let range = begin(&local).await;
-    assert_eq!(count(&range, "a", "f").await, 2);
+    assert_eq!(count_rows(&range, "a", "f").await, 2);
     range.put(b("sum2"), b("2")).unwrap();
     let elsewhere = begin(&local).await;
-    assert_eq!(count(&elsewhere, "a", "a2").await + count(&elsewhere, "b", "").await, 2);
+    assert_eq!(count_rows(&elsewhere, "a", "a2").await + count_rows(&elsewhere, "b", "").await, 2);
     elsewhere.put(b("sum3"), b("2")).unwrap();
     write(&local.client, &[("a2", "new")]).await;
     commit_reader(&local, &["sum", "sum2", "sum3"]).await;
-    assert_eq!(commit(&keys).await, conflict("a2"));
-    assert_eq!(commit(&range).await, conflict("a2"));
+    assert_eq!(commit(&keys).await, read_conflict_on("a2"));
+    assert_eq!(commit(&range).await, read_conflict_on("a2"));
     assert_eq!(commit(&elsewhere).await, Ok(()));
 }
 
@@ -132,7 +132,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         }
         commit_reader(&local, &["d"]).await;
 
-        assert_eq!(commit(&txn).await, conflict(key));
+        assert_eq!(commit(&txn).await, read_conflict_on(key));
     }
 }
 
@@ -151,7 +151,7 @@ async fn no_false_conflicts() {
 
     // A read-only transaction always commits.
     let reader = begin(&local).await;
-    assert_eq!(count(&reader, "", "").await, 3);
+    assert_eq!(count_rows(&reader, "", "").await, 3);
 
     // Two transactions that read and write disjoint keys both commit.
     let one = begin(&local).await;
@@ -254,12 +254,12 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
         assert_eq!(commit(&txn).await, Ok(()));
 
         assert_eq!(between.get(b"a").await, Ok(Some(b("new"))));
-        assert_eq!(between.get(key.as_bytes()).await.map(drop), conflict(key));
+        assert_eq!(between.get(key.as_bytes()).await.map(drop), read_conflict_on(key));
         assert_eq!((older.get(key.as_bytes()).await, commit(&older).await), (Ok(None), Ok(())));
 
         older_writer.get(key.as_bytes()).await.unwrap();
         older_writer.put(b("c"), b("1")).unwrap();
-        assert_eq!(commit(&older_writer).await, conflict(key));
+        assert_eq!(commit(&older_writer).await, read_conflict_on(key));
         assert_eq!(begin(&local).await.get(key.as_bytes()).await, Ok(Some(b("late"))));
     }
 }
@@ -271,7 +271,7 @@ async fn the_first_of_several_changes_decides_the_position() {
     txn.get_many(&[b("0"), b("z")]).await.unwrap();
     commit_reader(&local, &["e"]).await;
     write(&local.client, &[("0", "1"), ("a", "newer"), ("z", "1")]).await;
-    assert_eq!(commit(&txn).await, conflict("a"));
+    assert_eq!(commit(&txn).await, read_conflict_on("a"));
 }
 
 /// A transaction with a stale read cannot take an earlier serial position once it has read a later commit, or once a
@@ -282,17 +282,17 @@ async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snap
     let txn = txn_with_stale_read(&local, &["e"]).await;
     write(&local.client, &[("z", "1")]).await;
     assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(b("1"))));
-    assert_eq!(commit(&txn).await, conflict("z"));
+    assert_eq!(commit(&txn).await, read_conflict_on("z"));
 
     let txn = txn_with_stale_read(&local, &["e"]).await;
     let reader = begin(&local).await;
     assert!(reader.make_snapshot_safe());
-    assert_eq!(commit(&txn).await, conflict("a"));
+    assert_eq!(commit(&txn).await, read_conflict_on("a"));
 }
 
 #[tokio::test]
 async fn a_spilled_transaction_is_reordered_by_its_ranges() {
-    for (read, outcome) in [("f", conflict("a")), ("g", Ok(()))] {
+    for (read, outcome) in [("f", read_conflict_on("a")), ("g", Ok(()))] {
         let local = start_store();
         let txn = txn_with_stale_read(&local, &["e", "f"]).await;
         txn.spill().await.unwrap();

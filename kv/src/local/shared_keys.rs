@@ -9,12 +9,12 @@ use super::*;
 use crate::{
     CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn,
     planted::PlantedSlot,
-    row_locks::{GRACE_PERIOD, LOCK_LEASE},
+    row_locks::{GRACE_PERIOD, LOCK_LEASE_DURATION},
 };
 
-const PARENT: Bytes = Bytes::from_static(b"a");
+const PARENT_KEY: Bytes = Bytes::from_static(b"a");
 /// The keys of two child rows. They lie in two regions other than the parent row's.
-const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
+const CHILD_KEYS: [&[u8]; 2] = [b"e", b"z"];
 
 /// An `Rpc` that counts the requests that verify row locks, and can delay prewrites.
 struct LockCheckCounter {
@@ -42,9 +42,9 @@ impl Rpc for LockCheckCounter {
     }
 }
 
-/// Starts a store with three regions, and writes one row in each, including `PARENT`. Also returns a client, and the
-/// counter of its row lock checks.
-async fn start(plant: PlantedSlot) -> (LocalKv, Client, Arc<LockCheckCounter>) {
+/// Starts a store with three regions, and writes one row in each, including `PARENT_KEY`. Also returns a client, and
+/// the counter of its row lock checks.
+async fn start_store(plant: PlantedSlot) -> (LocalKv, Client, Arc<LockCheckCounter>) {
     let local =
         LocalKv::start_in_virtual_time(&["d".into(), "m".into()], ClientConfig { plant, ..ClientConfig::default() });
     let lock_checks = Arc::new(LockCheckCounter {
@@ -61,7 +61,7 @@ async fn start(plant: PlantedSlot) -> (LocalKv, Client, Arc<LockCheckCounter>) {
         ClientConfig::default(),
     );
 
-    for key in [PARENT, "f".into(), "y".into()] {
+    for key in [PARENT_KEY, "f".into(), "y".into()] {
         let txn = client.begin().await.unwrap();
         txn.put(key, "1").unwrap();
         commit(&txn, CommitTsFloor::StartTs).await.unwrap();
@@ -75,7 +75,7 @@ async fn commit(txn: &Txn, floor: CommitTsFloor) -> Result<Timestamp, Error> {
 
 async fn lock_parent(client: &Client, mode: RowLockMode) -> Txn {
     let txn = client.begin().await.unwrap();
-    txn.lock_rows(&[PARENT], &RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() })
+    txn.lock_rows(&[PARENT_KEY], &RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() })
         .await
         .unwrap();
     txn
@@ -83,23 +83,23 @@ async fn lock_parent(client: &Client, mode: RowLockMode) -> Txn {
 
 async fn add_children(client: &Client, count: usize) -> Txn {
     let txn = lock_parent(client, RowLockMode::KeyShare).await;
-    CHILDREN[..count].iter().for_each(|key| txn.insert(*key, "child").unwrap());
+    CHILD_KEYS[..count].iter().for_each(|key| txn.insert(*key, "child").unwrap());
     txn
 }
 
 async fn lose_lock(txn: &Txn) {
-    txn.client().release_rows_and_wait(txn.start_ts(), [(STORE, vec![PARENT])].into()).await;
+    txn.client().release_rows_and_wait(txn.start_ts(), [(STORE, vec![PARENT_KEY])].into()).await;
 }
 
 /// The lease of the parent row's lock proves that it is held. Only after the lease has expired is a check sent.
 #[tokio::test]
 async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
-    for (count, age, checks) in [(1, Duration::ZERO, 0), (2, Duration::ZERO, 0), (2, LOCK_LEASE, 1)] {
-        let (local, client, lock_checks) = start(PlantedSlot::default()).await;
+    for (count, age, checks) in [(1, Duration::ZERO, 0), (2, Duration::ZERO, 0), (2, LOCK_LEASE_DURATION, 1)] {
+        let (local, client, lock_checks) = start_store(PlantedSlot::default()).await;
         let child = add_children(&client, count).await;
         local.clock.sleep(age).await;
         let reader = client.begin().await.unwrap();
-        assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
+        assert_eq!(reader.get(CHILD_KEYS[0]).await.unwrap(), None);
         assert!(commit(&child, CommitTsFloor::StartTs).await.unwrap() > reader.start_ts());
         assert_eq!(lock_checks.count.load(Ordering::Relaxed), checks);
     }
@@ -108,7 +108,7 @@ async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
 /// The parent's leader changes while the prewrites of `count` children take `delay`. Returns whether the children are
 /// committed, and whether the parent's next owner sees them.
 async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration) -> (bool, bool) {
-    let (local, client, rpc) = start(plant).await;
+    let (local, client, rpc) = start_store(plant).await;
     let child = add_children(&client, count).await;
     *rpc.prewrite_delay.lock() = delay;
     local.elect_again();
@@ -117,8 +117,9 @@ async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration)
         let term = Term(local.store.term.load(Ordering::SeqCst) - 1);
         client.hand_over_lock_leases(STORE, local.service.lock_lease_handover(region, term, Instant::default())).await;
     }
-    let next_owner =
-        async { lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILDREN[0]).await.unwrap() };
+    let next_owner = async {
+        lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILD_KEYS[0]).await.unwrap()
+    };
     let (outcome, child_row) = futures::join!(commit(&child, CommitTsFloor::StartTs), next_owner);
     (outcome.is_ok(), child_row.is_some())
 }
@@ -126,9 +127,9 @@ async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration)
 #[tokio::test]
 async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing() {
     for count in [1, 2] {
-        for delay in [Duration::ZERO, LOCK_LEASE / 2, LOCK_LEASE * 2] {
+        for delay in [Duration::ZERO, LOCK_LEASE_DURATION / 2, LOCK_LEASE_DURATION * 2] {
             let (is_committed, is_visible) = race_with_next_owner(PlantedSlot::default(), count, delay).await;
-            assert_eq!((is_committed, is_visible), (delay < LOCK_LEASE, delay < LOCK_LEASE));
+            assert_eq!((is_committed, is_visible), (delay < LOCK_LEASE_DURATION, delay < LOCK_LEASE_DURATION));
         }
     }
 }
@@ -137,20 +138,20 @@ async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing
 #[tokio::test]
 async fn a_broken_lock_lease_is_found() {
     use crate::planted::Planted::{CommitPastLockLease, SkipGracePeriod};
-    for (bug, delay) in [(SkipGracePeriod, LOCK_LEASE / 2), (CommitPastLockLease, LOCK_LEASE * 2)] {
+    for (bug, delay) in [(SkipGracePeriod, LOCK_LEASE_DURATION / 2), (CommitPastLockLease, LOCK_LEASE_DURATION * 2)] {
         assert_eq!(race_with_next_owner(PlantedSlot::of(bug), 2, delay).await, (true, false), "{bug:?}");
     }
 }
 
 #[tokio::test]
 async fn an_abandoned_commit_keeps_its_locks_for_their_lease() {
-    let (local, client, rpc) = start(PlantedSlot::default()).await;
+    let (local, client, rpc) = start_store(PlantedSlot::default()).await;
     let child = add_children(&client, 2).await;
-    *rpc.prewrite_delay.lock() = LOCK_LEASE / 2;
+    *rpc.prewrite_delay.lock() = LOCK_LEASE_DURATION / 2;
     let start = local.clock.now();
     assert!(futures::FutureExt::now_or_never(commit(&child, CommitTsFloor::StartTs)).is_none());
     lock_parent(&client, RowLockMode::KeyWrite).await;
-    assert!(local.clock.now().since(start) >= LOCK_LEASE);
+    assert!(local.clock.now().since(start) >= LOCK_LEASE_DURATION);
 }
 
 /// A new leader grants no row locks during a grace period. Its direct predecessor can shorten that to the end of the
@@ -160,7 +161,7 @@ async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_la
     for (has_lease, terms_back, pause) in
         [(false, 1, Duration::ZERO), (true, 1, GRACE_PERIOD / 3), (false, 2, GRACE_PERIOD)]
     {
-        let (local, client, _) = start(PlantedSlot::default()).await;
+        let (local, client, _) = start_store(PlantedSlot::default()).await;
         let _owner =
             lock_parent(&client, if has_lease { RowLockMode::KeyShare } else { RowLockMode::NoKeyWrite }).await;
         local.clock.sleep(GRACE_PERIOD * 2 / 3).await;
@@ -178,10 +179,10 @@ async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_la
 #[tokio::test]
 async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
     for (is_lost, is_reelected) in [(false, false), (true, false), (false, true)] {
-        let (local, client, lock_checks) = start(PlantedSlot::default()).await;
+        let (local, client, lock_checks) = start_store(PlantedSlot::default()).await;
         let parent = lock_parent(&client, RowLockMode::KeyWrite).await;
-        parent.delete(PARENT).unwrap();
-        parent.guard_rows([PARENT]);
+        parent.delete(PARENT_KEY).unwrap();
+        parent.guard_rows([PARENT_KEY]);
 
         if is_lost {
             lose_lock(&parent).await;
@@ -191,7 +192,7 @@ async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
         }
 
         let refusal = commit(&parent, CommitTsFloor::StartTs).await.err();
-        assert_eq!(refusal, (is_lost || is_reelected).then_some(Error::Conflict { key: PARENT }));
+        assert_eq!(refusal, (is_lost || is_reelected).then_some(Error::Conflict { key: PARENT_KEY }));
         assert_eq!(lock_checks.count.load(Ordering::Relaxed), 0);
     }
 }

@@ -31,17 +31,17 @@ const MODES_BY_NUMBER: [RowLockMode; 6] = [
 ];
 
 /// Returns the write that stores a lock on `row` when it is spilled.
-pub(crate) fn mutation(row: Bytes, mode: RowLockMode) -> Mutation {
+pub(crate) fn lock_mutation(row: Bytes, mode: RowLockMode) -> Mutation {
     Mutation { kind: MutationKind::Lock as i32, key: row, value: vec![mode as u8].into(), ..Mutation::default() }
 }
 
-/// Returns whether `write` is a result of [`mutation`].
-pub(crate) fn is_mutation(write: &Mutation) -> bool {
+/// Returns whether `write` is a result of [`lock_mutation`].
+pub(crate) fn is_lock_mutation(write: &Mutation) -> bool {
     write.kind() == MutationKind::Lock && write.value.len() == 1
 }
 
 /// Returns the key of the record of `owner`'s lock on `row`. `mode` is the record's value.
-pub(crate) fn key(row: &[u8], mode: &[u8], owner: Timestamp) -> Bytes {
+pub(crate) fn record_key(row: &[u8], mode: &[u8], owner: Timestamp) -> Bytes {
     [row, &SEPARATOR[..], mode, &owner.0.to_be_bytes()[..]].concat().into()
 }
 
@@ -61,7 +61,7 @@ impl Lock {
 
     /// Returns the key under which this lock on `row` is stored.
     pub(crate) fn stored_key(&self, row: &Bytes) -> Bytes {
-        if self.row_lock_mode().is_some() { key(row, &self.value, self.start_ts) } else { row.clone() }
+        if self.row_lock_mode().is_some() { record_key(row, &self.value, self.start_ts) } else { row.clone() }
     }
 }
 

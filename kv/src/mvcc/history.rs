@@ -18,7 +18,7 @@ use proto::wire::WriteHistory;
 use super::MvccError;
 
 /// The flag in a record's kind byte that says it has a history.
-pub(super) const FLAG: u8 = 0x10;
+pub(super) const HAS_HISTORY_FLAG: u8 = 0x10;
 
 /// Encodes the history of a record that has `value`, or is a delete.
 pub fn encode(mut entries: Vec<Entry>, value: Option<&Bytes>) -> Bytes {
@@ -42,8 +42,8 @@ pub fn decode(key: &[u8], history: &Bytes, value: Option<&Bytes>) -> Result<Vec<
 }
 
 /// Returns the flag for the kind byte of a record with this history.
-pub(super) fn flag(history: &[u8]) -> u8 {
-    if history.is_empty() { 0 } else { FLAG }
+pub(super) fn kind_byte_flag(history: &[u8]) -> u8 {
+    if history.is_empty() { 0 } else { HAS_HISTORY_FLAG }
 }
 
 /// Returns the number of bytes that a history takes in a record.

@@ -112,8 +112,8 @@ impl Lock {
     pub fn encode(&self) -> Bytes {
         let async_flag = if self.secondaries.is_some() { ASYNC_COMMIT_FLAG } else { 0 };
         let spilled_flag = if self.spilled.is_some() { SPILLED_FLAG } else { 0 };
-        let row_end_flag = if self.row_end.is_some() { row_end::FLAG } else { 0 };
-        let flags = async_flag | spilled_flag | row_end_flag | history::flag(&self.history);
+        let row_end_flag = if self.row_end.is_some() { row_end::HAS_ROW_END_FLAG } else { 0 };
+        let flags = async_flag | spilled_flag | row_end_flag | history::kind_byte_flag(&self.history);
 
         let mut out = BytesMut::with_capacity(self.encoded_len());
         out.put_slice(&[FORMAT_VERSION, self.kind as u8 | flags]);
@@ -281,11 +281,15 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     let kind = record.get_u8();
     let is_async = kind & ASYNC_COMMIT_FLAG != 0;
     let is_spilled = kind & SPILLED_FLAG != 0;
-    let has_row_end = kind & row_end::FLAG != 0;
-    let has_history = kind & history::FLAG != 0;
+    let has_row_end = kind & row_end::HAS_ROW_END_FLAG != 0;
+    let has_history = kind & history::HAS_HISTORY_FLAG != 0;
     let is_run_entry = kind & RUN_ENTRY_FLAG != 0;
     let kind = WriteKind::from_byte(
-        kind & !(ASYNC_COMMIT_FLAG | SPILLED_FLAG | RUN_ENTRY_FLAG | row_end::FLAG | history::FLAG),
+        kind & !(ASYNC_COMMIT_FLAG
+            | SPILLED_FLAG
+            | RUN_ENTRY_FLAG
+            | row_end::HAS_ROW_END_FLAG
+            | history::HAS_HISTORY_FLAG),
     )?;
 
     let start_ts = Timestamp(record.get_u64());

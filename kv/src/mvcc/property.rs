@@ -19,7 +19,7 @@ use crate::{
     txn::{self, PrewriteMode},
 };
 
-const KEYS: u8 = 5;
+const KEY_COUNT: u8 = 5;
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ fn arbitrary_txn() -> impl Strategy<Value = TestTxn> {
         1 => Just(MutationKind::Insert),
     ];
     let end = prop_oneof![8 => Just(TxnEnding::OnePc), 4 => Just(TxnEnding::Commit), 2 => Just(TxnEnding::RollBack), 1 => Just(TxnEnding::Leave)];
-    let changes = proptest::collection::btree_map(0..KEYS, (kind, any::<u8>()), 1..4);
+    let changes = proptest::collection::btree_map(0..KEY_COUNT, (kind, any::<u8>()), 1..4);
     (changes, end).prop_map(|(changes, end)| TestTxn { changes, end })
 }
 
@@ -57,22 +57,22 @@ fn key(k: u8) -> Bytes {
 /// The reference model: a full copy of the data for every commit timestamp, and the locks of abandoned transactions.
 #[derive(Default)]
 struct Model {
-    states: BTreeMap<u64, BTreeMap<u8, u8>>,
+    rows_by_commit_ts: BTreeMap<u64, BTreeMap<u8, u8>>,
     locks: BTreeMap<u8, (u64, MutationKind)>,
 }
 
 impl Model {
     fn state_at(&self, ts: u64) -> BTreeMap<u8, u8> {
-        self.states.range(..=ts).next_back().map(|(_, state)| state.clone()).unwrap_or_default()
+        self.rows_by_commit_ts.range(..=ts).next_back().map(|(_, state)| state.clone()).unwrap_or_default()
     }
 
-    fn blocks(&self, k: u8, ts: u64) -> bool {
+    fn is_read_blocked(&self, k: u8, ts: u64) -> bool {
         // A lock's `min_commit_ts` is `start_ts + 1`, so it blocks only reads above `start_ts`.
         self.locks.get(&k).is_some_and(|&(start, kind)| kind != MutationKind::Lock && start < ts)
     }
 
     /// Whether a write that starts now, after all commits, is accepted.
-    fn accepts(&self, write: &TestTxn) -> bool {
+    fn accepts_txn(&self, write: &TestTxn) -> bool {
         let now = self.state_at(u64::MAX);
         let exists = |k, kind| kind == MutationKind::Insert && now.contains_key(k);
         write.changes.iter().all(|(k, &(kind, _))| !self.locks.contains_key(k) && !exists(k, kind))
@@ -87,12 +87,12 @@ impl Model {
                 MutationKind::Lock => {}
             }
         }
-        self.states.insert(commit_ts, state);
+        self.rows_by_commit_ts.insert(commit_ts, state);
     }
 }
 
 /// Runs a transaction on the engine and on the model, which must agree on whether it is accepted.
-fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64) {
+fn run_txn(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64) {
     let mutation = |(&k, &(kind, value)): (&u8, &(MutationKind, u8))| {
         let value = if matches!(kind, MutationKind::Put | MutationKind::Insert) { vec![value] } else { vec![] };
         Mutation { kind: kind as i32, key: key(k), value: value.into(), ..Mutation::default() }
@@ -111,12 +111,12 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64)
     let snapshot = engine.snapshot();
     let (batch, response) =
         txn::prewrite(&Reader::for_keys(snapshot.as_ref(), &keys), &request, mode, &|_| None).unwrap();
-    assert_eq!(response.errors.is_empty(), model.accepts(write), "{write:?} at {start_ts}: {response:?}");
+    assert_eq!(response.errors.is_empty(), model.accepts_txn(write), "{write:?} at {start_ts}: {response:?}");
     if !response.errors.is_empty() {
         return;
     }
 
-    local::apply(engine, batch).unwrap();
+    local::apply_batch(engine, batch).unwrap();
     let snapshot = engine.snapshot();
     let reader = Reader::new(snapshot.as_ref());
     let batch = match write.end {
@@ -134,7 +134,7 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64)
             return;
         }
     };
-    local::apply(engine, batch).unwrap();
+    local::apply_batch(engine, batch).unwrap();
 }
 
 /// Returns all rows of a scan up to the first lock that blocks it, and that lock's key.
@@ -155,7 +155,7 @@ fn scan(engine: &MemoryEngine, mut range: KeyRange, spec: ScanSpec) -> (Vec<(u8,
     }
 }
 
-fn expected(model: &Model, from: u8, to: u8, ts: u64, reverse: bool) -> (Vec<(u8, u8)>, Option<u8>) {
+fn expected_scan(model: &Model, from: u8, to: u8, ts: u64, reverse: bool) -> (Vec<(u8, u8)>, Option<u8>) {
     let state = model.state_at(ts);
     let mut rows = Vec::new();
     let mut keys: Vec<u8> = (from..to).collect();
@@ -163,7 +163,7 @@ fn expected(model: &Model, from: u8, to: u8, ts: u64, reverse: bool) -> (Vec<(u8
         keys.reverse();
     }
     for k in keys {
-        if model.blocks(k, ts) {
+        if model.is_read_blocked(k, ts) {
             return (rows, Some(k));
         }
         rows.extend(state.get(&k).map(|&v| (k, v)));
@@ -179,24 +179,25 @@ proptest! {
         let engine = MemoryEngine::new();
         let mut model = Model::default();
         for (at, write) in writes.iter().enumerate() {
-            run(&engine, &mut model, write, 10 * (at as u64 + 1));
+            run_txn(&engine, &mut model, write, 10 * (at as u64 + 1));
         }
         let view = engine.snapshot();
         // This reader uses one cursor for the keys 1 to 3, so the test also covers moving that cursor backwards.
         let reader = Reader::for_keys(view.as_ref(), &[key(1), key(3)]);
         for ts in (0..10 * (writes.len() as u64 + 2)).step_by(7) {
             let state = model.state_at(ts);
-            for k in 0..KEYS {
+            for k in 0..KEY_COUNT {
                 let value = reader.get(&key(k), Timestamp(ts)).unwrap();
                 prop_assert_eq!(value.map(|v| v[0]), state.get(&k).copied(), "get {} at {}", k, ts);
                 let blocks = reader.lock(&key(k)).unwrap().is_some_and(|lock| lock.blocks_read_at(Timestamp(ts)));
-                prop_assert_eq!(blocks, model.blocks(k, ts), "lock of {} at {}", k, ts);
+                prop_assert_eq!(blocks, model.is_read_blocked(k, ts), "lock of {} at {}", k, ts);
             }
-            for (from, to) in [(0, KEYS), (1, 4), (2, 3)] {
+            for (from, to) in [(0, KEY_COUNT), (1, 4), (2, 3)] {
                 for (reverse, limit) in [(false, 1), (false, 9), (true, 2), (true, 9)] {
                     let spec = ScanSpec { read_ts: Timestamp(ts), limit, max_bytes: u64::MAX, reverse, changed_after: None };
                     let found = scan(&engine, KeyRange::new(key(from), key(to)), spec);
-                    prop_assert_eq!(found, expected(&model, from, to, ts, reverse), "scan {}..{} at {}", from, to, ts);
+                    let expected = expected_scan(&model, from, to, ts, reverse);
+                    prop_assert_eq!(found, expected, "scan {}..{} at {}", from, to, ts);
                 }
             }
         }

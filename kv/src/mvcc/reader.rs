@@ -105,7 +105,7 @@ pub struct Reader<'a> {
     run_lookup: RefCell<RunLookup<'a>>,
     /// No key of the request has a version above this timestamp, if it is known.
     max_commit_ts: Option<Timestamp>,
-    latest_states: Vec<(Bytes, LatestState)>,
+    cached_key_states: Vec<(Bytes, LatestState)>,
 }
 
 impl<'a> Reader<'a> {
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
             single_lock_cursor: None,
             run_lookup: RunLookup::new(snapshot).into(),
             max_commit_ts: None,
-            latest_states: Vec::new(),
+            cached_key_states: Vec::new(),
         }
     }
 
@@ -166,18 +166,18 @@ impl<'a> Reader<'a> {
     /// up. `latest_states` must be sorted, and agree with the snapshot.
     pub fn knowing(self, latest_states: Vec<(Bytes, LatestState)>) -> Self {
         debug_assert!(latest_states.is_sorted_by(|(a, _), (b, _)| a <= b), "the states are searched by key");
-        Reader { latest_states, ..self }
+        Reader { cached_key_states: latest_states, ..self }
     }
 
-    fn cached_state(&self, key: &[u8]) -> Option<&LatestState> {
-        let position = self.latest_states.binary_search_by(|(candidate, _)| candidate[..].cmp(key)).ok()?;
-        Some(&self.latest_states[position].1)
+    fn cached_key_state(&self, key: &[u8]) -> Option<&LatestState> {
+        let position = self.cached_key_states.binary_search_by(|(candidate, _)| candidate[..].cmp(key)).ok()?;
+        Some(&self.cached_key_states[position].1)
     }
 
     /// Returns the lock on `key`, if there is one.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, MvccError> {
         // Only keys without a lock have a cached state.
-        if self.cached_state(key).is_some() {
+        if self.cached_key_state(key).is_some() {
             return Ok(None);
         }
 
@@ -234,7 +234,7 @@ impl<'a> Reader<'a> {
 
     /// The newest write of a key, of any kind.
     pub fn newest(&self, key: &[u8]) -> Result<Option<NewestWrite>, MvccError> {
-        if let Some(latest) = self.cached_state(key) {
+        if let Some(latest) = self.cached_key_state(key) {
             return Ok(latest.newest);
         }
 
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the key's last commit timestamp (zero if none) and its current value.
     pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), MvccError> {
-        if let Some(LatestState { newest, value, .. }) = self.cached_state(key) {
+        if let Some(LatestState { newest, value, .. }) = self.cached_key_state(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
 
@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
     /// Finds the first commit after `ts` that deleted the key's row or moved it to another key. Returns that commit's
     /// timestamp and what it did, or `None` if the row is still there.
     pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, MvccError> {
-        if self.cached_state(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
+        if self.cached_key_state(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);
         }
 

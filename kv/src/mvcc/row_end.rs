@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use proto::wire::RowEnd;
 
 /// The flag in a record's kind byte that says it has a `RowEnd`: a note that the key's row was deleted or moved.
-pub(super) const FLAG: u8 = 0x20;
+pub(super) const HAS_ROW_END_FLAG: u8 = 0x20;
 
 pub(super) fn encoded_len(end: &RowEnd) -> usize {
     1 + 8 + 4 + end.new_key.len()

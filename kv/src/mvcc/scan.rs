@@ -76,7 +76,7 @@ pub fn scan_page(
 ) -> Result<(PageEnd, u64), MvccError> {
     let mut versions = VersionScanner::new(snapshot, range, spec)?;
     let mut batch = RowBatch::new(range);
-    batch.advance(&mut versions, spec.limit, spec.max_bytes)?;
+    batch.read_next_batch(&mut versions, spec.limit, spec.max_bytes)?;
     let mut locks = LockScanner::new(snapshot, &batch.range, spec, bypass)?;
 
     let mut rows = 0u64;
@@ -113,7 +113,7 @@ pub fn scan_page(
             if is_full || versions.visited_records + locks.visited_records >= MAX_VISITED_RECORDS {
                 return Ok((PageEnd::More(boundary), rows));
             }
-            batch.advance(&mut versions, spec.limit - rows, spec.max_bytes - bytes)?;
+            batch.read_next_batch(&mut versions, spec.limit - rows, spec.max_bytes - bytes)?;
             locks.seek_range(snapshot, &batch.range)?;
             continue;
         };
@@ -140,7 +140,7 @@ pub fn scan_page(
         // Move past the batch's next row if it has this key. The row was either returned, or overridden by the
         // transaction's own write.
         if row_key.is_some_and(|key| key == last_key) {
-            batch.step();
+            batch.next_row();
         }
     }
 }
@@ -151,8 +151,8 @@ struct RowBatch {
     /// The keys and values of all rows, concatenated.
     bytes: Vec<u8>,
     /// For each row, the offsets in `bytes` at which its key and its value end.
-    rows: Vec<(usize, usize)>,
-    position: usize,
+    row_end_offsets: Vec<(usize, usize)>,
+    next_row_index: usize,
     range: KeyRange,
     /// The key range that is left after this batch, and the boundary key between the two. `None` at the end of the
     /// scan.
@@ -162,12 +162,12 @@ struct RowBatch {
 }
 
 impl RowBatch {
-    /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
+    /// Creates an empty batch for a scan of `range`. `read_next_batch` loads the first rows.
     fn new(range: &KeyRange) -> Self {
         RowBatch {
             bytes: Vec::new(),
-            rows: Vec::new(),
-            position: 0,
+            row_end_offsets: Vec::new(),
+            next_row_index: 0,
             range: KeyRange::default(),
             remaining_range: Some((range.clone(), Bytes::new())),
             last_key: Vec::new(),
@@ -175,11 +175,16 @@ impl RowBatch {
     }
 
     /// Replaces the batch by the next visible rows. The scan may still return `rows_left` rows and `bytes_left` bytes.
-    fn advance(&mut self, versions: &mut VersionScanner<'_>, rows_left: u64, bytes_left: u64) -> Result<(), MvccError> {
+    fn read_next_batch(
+        &mut self,
+        versions: &mut VersionScanner<'_>,
+        rows_left: u64,
+        bytes_left: u64,
+    ) -> Result<(), MvccError> {
         let Some((rest, _)) = self.remaining_range.take() else { return Ok(()) };
         self.bytes.clear();
-        self.rows.clear();
-        self.position = 0;
+        self.row_end_offsets.clear();
+        self.next_row_index = 0;
 
         let max_rows = rows_left.min(MAX_BATCH_ROWS);
         let max_bytes = bytes_left.min(MAX_BATCH_BYTES);
@@ -188,14 +193,14 @@ impl RowBatch {
                 self.bytes.extend_from_slice(&versions.key);
                 let key_end = self.bytes.len();
                 self.bytes.extend_from_slice(value);
-                self.rows.push((key_end, self.bytes.len()));
+                self.row_end_offsets.push((key_end, self.bytes.len()));
             }
             if versions.spec.reverse {
                 self.last_key.clone_from(&versions.key);
             }
 
             versions.advance()?;
-            if self.rows.len() as u64 >= max_rows
+            if self.row_end_offsets.len() as u64 >= max_rows
                 || self.bytes.len() as u64 >= max_bytes
                 || versions.visited_records >= MAX_VISITED_RECORDS
             {
@@ -225,16 +230,16 @@ impl RowBatch {
     }
 
     fn key_offset(&self) -> usize {
-        self.position.checked_sub(1).map_or(0, |previous| self.rows[previous].1)
+        self.next_row_index.checked_sub(1).map_or(0, |previous| self.row_end_offsets[previous].1)
     }
 
     /// Returns the key of the next row.
     fn key(&self) -> Option<&[u8]> {
-        self.rows.get(self.position).map(|(key_end, _)| &self.bytes[self.key_offset()..*key_end])
+        self.row_end_offsets.get(self.next_row_index).map(|(key_end, _)| &self.bytes[self.key_offset()..*key_end])
     }
 
     fn value(&self) -> Option<&[u8]> {
-        self.rows.get(self.position).map(|(key_end, end)| &self.bytes[*key_end..*end])
+        self.row_end_offsets.get(self.next_row_index).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
     /// The fast path for a batch without locks: passes its rows to `on_row`, and adds them to the counts `rows` and
@@ -247,9 +252,9 @@ impl RowBatch {
         bytes: &mut u64,
         mut on_row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
     ) -> Result<(), MvccError> {
-        while self.position + 1 < self.rows.len() && *rows + 1 < spec.limit {
+        while self.next_row_index + 1 < self.row_end_offsets.len() && *rows + 1 < spec.limit {
             let start = self.key_offset();
-            let (key_end, end) = self.rows[self.position];
+            let (key_end, end) = self.row_end_offsets[self.next_row_index];
             let total = *bytes + (end - start) as u64;
             if total >= spec.max_bytes {
                 break;
@@ -258,13 +263,13 @@ impl RowBatch {
             on_row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
             *rows += 1;
             *bytes = total;
-            self.step();
+            self.next_row();
         }
         Ok(())
     }
 
-    fn step(&mut self) {
-        self.position += 1;
+    fn next_row(&mut self) {
+        self.next_row_index += 1;
     }
 }
 
@@ -278,7 +283,7 @@ struct VersionScanner<'a> {
     key: Vec<u8>,
     /// Whether `key` is valid. False once the scanner has passed the last key of the range.
     has_key: bool,
-    is_visible: bool,
+    has_visible_value: bool,
     /// The offset of the value within the version record that was decoded last.
     value_start: usize,
     /// In a reverse scan, a copy of the visible value. The cursor moves from old to new versions, so it has already
@@ -298,7 +303,7 @@ impl<'a> VersionScanner<'a> {
             is_valid,
             key: Vec::new(),
             has_key: false,
-            is_visible: false,
+            has_visible_value: false,
             value_start: 0,
             value_copy: Vec::new(),
             seek_key_buffer: Vec::new(),
@@ -310,7 +315,7 @@ impl<'a> VersionScanner<'a> {
 
     /// Returns the current key's value at the read timestamp, or `None` if it has none.
     fn value(&self) -> Option<&[u8]> {
-        if !self.is_visible {
+        if !self.has_visible_value {
             return None;
         }
         if self.spec.reverse {
@@ -323,7 +328,7 @@ impl<'a> VersionScanner<'a> {
     /// Moves to the next user key in the scan's direction, if there is one.
     fn advance(&mut self) -> Result<(), MvccError> {
         // In a forward scan the cursor is still on the visible version.
-        let was_visible = std::mem::take(&mut self.is_visible);
+        let was_visible = std::mem::take(&mut self.has_visible_value);
         if was_visible && !self.spec.reverse {
             self.step()?;
         }
@@ -337,22 +342,22 @@ impl<'a> VersionScanner<'a> {
         if !self.key.is_empty() {
             self.skip_older_versions()?;
         }
-        if !self.enter_key()? {
+        if !self.set_key_from_cursor()? {
             return Ok(false);
         }
 
         // Versions come newest first. Pass those above the snapshot, and those that only record a lock.
         let mut steps = 0;
         loop {
-            let commit_ts = self.timestamp()?;
+            let commit_ts = self.version_commit_ts()?;
             if commit_ts > self.spec.read_ts {
                 steps += 1;
-                if steps > STEPS_BEFORE_SEEK { self.seek_visible()? } else { self.step()? }
+                if steps > STEPS_BEFORE_SEEK { self.seek_visible_version()? } else { self.step()? }
             } else {
-                match self.kind()? {
+                match self.decode_write_kind()? {
                     WriteKind::Lock => self.step()?,
                     kind => {
-                        self.is_visible = match self.spec.changed_after {
+                        self.has_visible_value = match self.spec.changed_after {
                             Some(changed_after) => commit_ts > changed_after,
                             None => kind == WriteKind::Put,
                         };
@@ -388,23 +393,23 @@ impl<'a> VersionScanner<'a> {
     /// Moves a reverse scan to its next key, and finds that key's visible version. The cursor starts on the key's
     /// oldest version, and ends on the oldest version of the preceding key. Returns `false` at the end of the range.
     fn advance_backward(&mut self) -> Result<bool, MvccError> {
-        if !self.enter_key()? {
+        if !self.set_key_from_cursor()? {
             return Ok(false);
         }
 
         // Versions come oldest first, so each one up to the snapshot replaces the one before.
         let mut steps = 0;
-        while self.is_on_key() && self.timestamp()? <= self.spec.read_ts {
+        while self.is_on_key() && self.version_commit_ts()? <= self.spec.read_ts {
             steps += 1;
             if steps > STEPS_BEFORE_SEEK {
-                self.find_visible_back()?;
+                self.seek_visible_in_reverse()?;
                 self.visited_records += 1;
                 self.is_valid = self.cursor.seek_for_prev(&self.key)?;
                 return Ok(true);
             }
-            match self.kind()? {
+            match self.decode_write_kind()? {
                 WriteKind::Put => self.copy_value()?,
-                WriteKind::Delete => self.is_visible = false,
+                WriteKind::Delete => self.has_visible_value = false,
                 WriteKind::Lock => {}
             }
             self.step_back()?;
@@ -425,11 +430,11 @@ impl<'a> VersionScanner<'a> {
 
     /// In a reverse scan, seeks directly to the current key's visible version. Used if the key has too many old
     /// versions to step over.
-    fn find_visible_back(&mut self) -> Result<(), MvccError> {
-        self.is_visible = false;
-        self.seek_visible()?;
+    fn seek_visible_in_reverse(&mut self) -> Result<(), MvccError> {
+        self.has_visible_value = false;
+        self.seek_visible_version()?;
         while self.is_on_key() {
-            match self.kind()? {
+            match self.decode_write_kind()? {
                 WriteKind::Put => return self.copy_value(),
                 WriteKind::Delete => return Ok(()),
                 WriteKind::Lock => self.step()?,
@@ -439,14 +444,14 @@ impl<'a> VersionScanner<'a> {
     }
 
     fn copy_value(&mut self) -> Result<(), MvccError> {
-        self.is_visible = true;
+        self.has_visible_value = true;
         self.value_copy.clear();
         self.value_copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
         Ok(())
     }
 
     /// Makes the user key under the cursor the current one.
-    fn enter_key(&mut self) -> Result<bool, MvccError> {
+    fn set_key_from_cursor(&mut self) -> Result<bool, MvccError> {
         if !self.is_valid {
             return Ok(false);
         }
@@ -462,7 +467,7 @@ impl<'a> VersionScanner<'a> {
         self.is_valid && codec::split_versioned(self.cursor.key()).is_some_and(|(user_key, _)| user_key == self.key)
     }
 
-    fn timestamp(&self) -> Result<Timestamp, MvccError> {
+    fn version_commit_ts(&self) -> Result<Timestamp, MvccError> {
         match codec::split_versioned(self.cursor.key()) {
             Some((_, ts)) => Ok(ts),
             None => Err(MvccError::corrupt(self.cursor.key(), "too short for a versioned key")),
@@ -470,14 +475,14 @@ impl<'a> VersionScanner<'a> {
     }
 
     /// Decodes the version under the cursor, notes where its value starts, and returns its kind.
-    fn kind(&mut self) -> Result<WriteKind, MvccError> {
+    fn decode_write_kind(&mut self) -> Result<WriteKind, MvccError> {
         let record = self.cursor.value();
         let version = Version::decode(&self.key, record)?;
         self.value_start = record.len() - version.value.len();
         Ok(version.kind)
     }
 
-    fn seek_visible(&mut self) -> Result<(), MvccError> {
+    fn seek_visible_version(&mut self) -> Result<(), MvccError> {
         codec::versioned_into(&mut self.seek_key_buffer, &self.key, self.spec.read_ts);
         self.visited_records += 1;
         self.is_valid = self.cursor.seek(&self.seek_key_buffer)?;

@@ -43,10 +43,10 @@ impl<'a> Version<'a> {
             let (header, mut value) = record.split_first_chunk::<HEADER_LEN>()?;
             let (&[format, kind], ts) = header.split_first_chunk::<2>()?;
             let start_ts = Timestamp(u64::from_be_bytes(ts.try_into().ok()?));
-            let row_end = if kind & row_end::FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
-            let history = if kind & history::FLAG == 0 { &[] } else { history::split_off(&mut value)? };
-            let kind =
-                WriteKind::from_byte(kind & !(row_end::FLAG | history::FLAG)).filter(|_| format == FORMAT_VERSION)?;
+            let row_end = if kind & row_end::HAS_ROW_END_FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
+            let history = if kind & history::HAS_HISTORY_FLAG == 0 { &[] } else { history::split_off(&mut value)? };
+            let kind = WriteKind::from_byte(kind & !(row_end::HAS_ROW_END_FLAG | history::HAS_HISTORY_FLAG))
+                .filter(|_| format == FORMAT_VERSION)?;
             Some(Version { kind, start_ts, value, history, row_end })
         };
         parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
@@ -82,7 +82,7 @@ pub fn put_record(
     value: &[u8],
     out: &mut Vec<u8>,
 ) {
-    put_header(kind as u8 | history::flag(history), start_ts, end, out);
+    put_header(kind as u8 | history::kind_byte_flag(history), start_ts, end, out);
     history::put(history, out);
     out.put_slice(value);
 }
@@ -90,13 +90,18 @@ pub fn put_record(
 /// Encodes the start of a lock's version. A commit appends the lock's bytes from [`Lock::payload_offset`] on.
 pub fn header_of(lock: &Lock) -> Bytes {
     let mut out = Vec::with_capacity(HEADER_LEN);
-    put_header(lock.kind as u8 | history::flag(&lock.history), lock.start_ts, lock.row_end.as_deref(), &mut out);
+    put_header(
+        lock.kind as u8 | history::kind_byte_flag(&lock.history),
+        lock.start_ts,
+        lock.row_end.as_deref(),
+        &mut out,
+    );
     out.into()
 }
 
 /// Appends the fields before the history.
 fn put_header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, out: &mut Vec<u8>) {
-    out.put_slice(&[FORMAT_VERSION, kind | end.map_or(0, |_| row_end::FLAG)]);
+    out.put_slice(&[FORMAT_VERSION, kind | end.map_or(0, |_| row_end::HAS_ROW_END_FLAG)]);
     out.put_u64(start_ts.0);
     if let Some(end) = end {
         row_end::encode(end, out);

@@ -27,7 +27,7 @@ pub(super) struct VersionCursor<'a> {
     last_seek_key: Option<Vec<u8>>,
     /// The number of engine seeks since stepping with `next` last paid off. A high count means that the requested keys
     /// are far apart.
-    seeks: usize,
+    consecutive_seeks: usize,
 }
 
 impl<'a> VersionCursor<'a> {
@@ -40,7 +40,7 @@ impl<'a> VersionCursor<'a> {
             range,
             is_valid: false,
             last_seek_key: None,
-            seeks: 0,
+            consecutive_seeks: 0,
         }
     }
 
@@ -52,8 +52,11 @@ impl<'a> VersionCursor<'a> {
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
         // Try cheap steps before a seek. Once seeks have become the rule, most calls try only one step.
         let is_ahead = self.last_seek_key.as_deref().is_some_and(|last_seek_key| last_seek_key <= target);
-        let max_steps =
-            if self.seeks % SEEKS_PER_DENSITY_PROBE < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS_BEFORE_SEEK };
+        let max_steps = if self.consecutive_seeks % SEEKS_PER_DENSITY_PROBE < 3 {
+            STEPS_BEFORE_SEEK
+        } else {
+            SPARSE_STEPS_BEFORE_SEEK
+        };
         let mut steps = 0;
         while is_ahead && self.is_valid && self.cursor.key() < target && steps < max_steps {
             self.is_valid = self.cursor.next()?;
@@ -62,10 +65,10 @@ impl<'a> VersionCursor<'a> {
 
         if !is_ahead || (self.is_valid && self.cursor.key() < target) {
             self.is_valid = self.cursor.seek(target)?;
-            self.seeks += 1;
+            self.consecutive_seeks += 1;
         } else if steps > SPARSE_STEPS_BEFORE_SEEK {
             // Stepping has paid off, so the keys are close together.
-            self.seeks = 0;
+            self.consecutive_seeks = 0;
         }
 
         target.clone_into(self.last_seek_key.get_or_insert_default());

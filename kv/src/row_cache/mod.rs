@@ -43,7 +43,7 @@ use raftstore::engine::{WriteOp, run::Run};
 use smallvec::SmallVec;
 
 pub use segment::Segment;
-use segment::{PREFETCH_KEYS, TombstonePruning};
+use segment::{KEYS_PER_PREFETCH, PruneThresholds};
 
 use crate::{
     codec,
@@ -99,25 +99,25 @@ pub enum ScanStop {
 struct FillWatch {
     start: Bytes,
     /// The lowest key from `start` on that was written since the load began.
-    first_written: Option<Vec<u8>>,
+    lowest_written_key: Option<Vec<u8>>,
 }
 
 /// The first key of a segment (a cached key range), as its key in the B-tree. Most keys, even UUID keys, fit inline, so
 /// a lookup follows no extra pointers.
-type SegmentStart = SmallVec<[u8; 32]>;
+type SegmentStartKey = SmallVec<[u8; 32]>;
 
 /// The row cache: segments (cached key ranges) by their first key. Their ranges do not overlap.
 #[derive(Default)]
 pub struct RowCache {
     limits: RowCacheLimits,
-    segments: BTreeMap<SegmentStart, Segment>,
+    segments: BTreeMap<SegmentStartKey, Segment>,
     bytes: usize,
     /// The extra memory that the cache may use beyond its own limit, in bytes. See [`RowCache::borrow`].
     borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
-    clock_hand: SegmentStart,
+    clock_hand: SegmentStartKey,
     miss_count_while_full: AtomicU64,
-    watches: BTreeMap<u64, FillWatch>,
+    fill_watches: BTreeMap<u64, FillWatch>,
     last_watch_id: u64,
 }
 
@@ -151,18 +151,18 @@ impl RowCache {
         self.evict();
     }
 
-    fn capacity(&self) -> usize {
+    fn capacity_bytes(&self) -> usize {
         self.limits.memory_bytes + self.borrowed_bytes
     }
 
     /// Returns whether the cache has memory for read-ahead. An eighth of its memory is reserved for actual misses.
     pub fn has_spare_room(&self) -> bool {
-        self.bytes < self.capacity() / 8 * 7
+        self.bytes < self.capacity_bytes() / 8 * 7
     }
 
-    fn pruning_thresholds(&self, read_ts: Timestamp) -> TombstonePruning {
+    fn pruning_thresholds(&self, read_ts: Timestamp) -> PruneThresholds {
         let before = Timestamp::new(read_ts.physical_ms().saturating_sub(TOMBSTONE_LIFETIME_MS), 0);
-        TombstonePruning { before, min_rows: self.limits.rows.div_ceil(4) }
+        PruneThresholds { before, min_rows: self.limits.rows.div_ceil(4) }
     }
 
     fn segment_containing(&self, key: &[u8]) -> Option<&Segment> {
@@ -173,12 +173,12 @@ impl RowCache {
     /// Returns the newest state of a key, or `None` if the key is locked or the cache does not know it. A key without
     /// an entry is unknown if entries of deleted keys were removed from its range.
     pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
-        self.segment_containing(key)?.latest(key)
+        self.segment_containing(key)?.latest_state(key)
     }
 
     /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
-        self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
+        self.segments_of(keys).map(|(key, segment)| segment?.latest_state(key))
     }
 
     /// Like [`RowCache::values_at`], for one key.
@@ -195,8 +195,8 @@ impl RowCache {
     /// search.
     fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last_segment: Option<&Segment> = None;
-        keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
-            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); PREFETCH_KEYS]>::new();
+        keys.chunks(KEYS_PER_PREFETCH).flat_map(move |keys| {
+            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); KEYS_PER_PREFETCH]>::new();
             for key in keys {
                 if last_segment.is_none_or(|segment| !segment.range.contains(key)) {
                     last_segment = self.segment_containing(key);
@@ -227,8 +227,8 @@ impl RowCache {
     /// each.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         // Look a few segments ahead, in scan order, for the first deleted key whose entry was removed.
-        let first_pruned_key = |(_, segment): (&SegmentStart, &Segment)| {
-            segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
+        let first_pruned_key = |(_, segment): (&SegmentStartKey, &Segment)| {
+            segment.first_pruned_key(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
         };
         if !reverse {
             return self
@@ -250,7 +250,7 @@ impl RowCache {
     pub fn prune(&mut self, key: &[u8], read_ts: Timestamp) {
         let start = self.segment_containing(key).map(|segment| segment.range.start.clone());
         if let Some(mut segment) = start.and_then(|start| self.remove(&start)) {
-            segment.prune(self.pruning_thresholds(read_ts));
+            segment.prune_tombstones(self.pruning_thresholds(read_ts));
             self.insert(segment);
         }
     }
@@ -265,7 +265,7 @@ impl RowCache {
         }
 
         self.bytes += segment.bytes();
-        self.segments.insert(SegmentStart::from_slice(&segment.range.start), segment);
+        self.segments.insert(SegmentStartKey::from_slice(&segment.range.start), segment);
     }
 
     /// Returns the segment that holds the keys just below `end`. An empty `end` means the end of the key space.
@@ -300,7 +300,7 @@ impl RowCache {
 
     /// Counts a cache miss. Returns whether the missed keys should be loaded into the cache.
     pub fn admits_miss(&self) -> bool {
-        let is_full = self.bytes >= self.capacity() / 16 * 15;
+        let is_full = self.bytes >= self.capacity_bytes() / 16 * 15;
         !is_full || self.miss_count_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_PER_FILL_WHEN_FULL)
     }
 
@@ -309,7 +309,7 @@ impl RowCache {
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(bounds_from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch_id += 1;
-        self.watches.insert(self.last_watch_id, FillWatch { start: start.clone(), first_written: None });
+        self.fill_watches.insert(self.last_watch_id, FillWatch { start: start.clone(), lowest_written_key: None });
         (self.last_watch_id, KeyRange::new(start, next.unwrap_or_default()))
     }
 
@@ -319,23 +319,23 @@ impl RowCache {
     /// The segment is cut off at the first key that was written during the load, as recorded under the id `watch`. Keys
     /// that were deleted long before `read_ts` are left out.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
-        let watch = self.watches.remove(&watch)?;
+        let watch = self.fill_watches.remove(&watch)?;
         let mut segment = segment?;
 
         // The segment's snapshot may lack the writes since the watch began.
-        match watch.first_written.filter(|key| segment.is_before_end(key)) {
+        match watch.lowest_written_key.filter(|key| segment.is_before_end(key)) {
             Some(key) if *key <= *segment.range.start => return None,
             Some(key) => segment.truncate(&key),
             None => {}
         }
 
         // Another load may have cached some of these keys meanwhile.
-        if self.overlapping_starts(&segment.range).next().is_some() {
+        if self.overlapping_segment_starts(&segment.range).next().is_some() {
             return None;
         }
 
         let end = segment.range.end.clone();
-        segment.prune(self.pruning_thresholds(read_ts));
+        segment.prune_tombstones(self.pruning_thresholds(read_ts));
         self.insert(segment);
         self.evict();
         Some(end)
@@ -344,12 +344,12 @@ impl RowCache {
     /// Returns whether writes to the keys between `first` and `last` may affect a cached range, or one being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let previous = self.segments.range::<[u8], _>(bounds_up_to(last)).next_back();
-        !self.watches.is_empty() || previous.is_some_and(|(_, segment)| segment.is_before_end(first))
+        !self.fill_watches.is_empty() || previous.is_some_and(|(_, segment)| segment.is_before_end(first))
     }
 
     /// Updates the cache with a batch that the engine has written.
     pub fn written(&mut self, ops: &[WriteOp]) {
-        if self.segments.is_empty() && self.watches.is_empty() {
+        if self.segments.is_empty() && self.fill_watches.is_empty() {
             return;
         }
 
@@ -373,11 +373,11 @@ impl RowCache {
                     }
                 }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_write(key, |segment| {
-                    segment.lock(key);
+                    segment.mark_locked(key);
                     true
                 }),
                 WriteOp::Delete(Cf::Lock, key) => self.on_write(key, |segment| {
-                    segment.unlock(key);
+                    segment.mark_unlocked(key);
                     true
                 }),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
@@ -391,10 +391,10 @@ impl RowCache {
 
     /// Drops the segments that overlap `range`, including those being loaded, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
-        for start in Vec::from_iter(self.overlapping_starts(range).cloned()) {
+        for start in Vec::from_iter(self.overlapping_segment_starts(range).cloned()) {
             self.remove(&start);
         }
-        self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
+        self.fill_watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
     }
 
     /// Drops the segments that start in `range`, and were not read since the previous call.
@@ -415,9 +415,9 @@ impl RowCache {
     /// Handles a write of `key`: records it for the segments that are being loaded, and applies `change` to the cached
     /// segment that holds the key. Drops that segment if `change` returns false.
     fn on_write(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
-        for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
-            if watch.first_written.as_deref().is_none_or(|first| key < first) {
-                watch.first_written = Some(key.to_vec());
+        for watch in self.fill_watches.values_mut().filter(|watch| *watch.start <= *key) {
+            if watch.lowest_written_key.as_deref().is_none_or(|first| key < first) {
+                watch.lowest_written_key = Some(key.to_vec());
             }
         }
 
@@ -436,7 +436,7 @@ impl RowCache {
     }
 
     /// The first keys of the segments that overlap `range`.
-    fn overlapping_starts<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStart> {
+    fn overlapping_segment_starts<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStartKey> {
         let first = self.segment_containing(&range.start).map_or(&range.start, |segment| &segment.range.start);
         let starts = self.segments.range::<[u8], _>(bounds_from(first)).map(|(start, _)| start);
         starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])
@@ -451,7 +451,7 @@ impl RowCache {
     /// Evicts segments until the cache fits its capacity, choosing those not read since the CLOCK hand last passed
     /// them.
     fn evict(&mut self) {
-        while self.bytes > self.capacity() {
+        while self.bytes > self.capacity_bytes() {
             let mut victim = None;
             for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_from(&self.clock_hand)) {
                 if !segment.take_used_flag() {

@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// The size limit of a newly loaded segment (cached key range), in bytes of keys and values.
-const SEGMENT_BYTES: usize = 32 << 10;
+const MAX_SEGMENT_BYTES: usize = 32 << 10;
 /// Maximum number of records of the lock column family that are examined when a segment is loaded.
 const MAX_LOCKS_VISITED: usize = 1024;
 /// The number of keys prefetched together: about as many cache misses as a CPU core can have outstanding.
-pub(super) const PREFETCH_KEYS: usize = 16;
+pub(super) const KEYS_PER_PREFETCH: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
 const SEGMENT_OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
@@ -32,13 +32,13 @@ struct Row {
     /// The commit timestamp of the newest version; zero if there is none.
     commit_ts: Timestamp,
     start_ts: Timestamp,
-    /// The offset of the row's key in [`Segment::records`]. The value directly follows the key.
+    /// The offset of the row's key in [`Segment::key_value_buffer`]. The value directly follows the key.
     offset: u32,
     key_len: u32,
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
     /// For how many milliseconds before `commit_ts` the row was only updated, not deleted or moved. Zero if unknown.
-    same_row_for_ms: u16,
+    row_identity_age_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
     kind: Option<WriteKind>,
@@ -65,15 +65,15 @@ impl Row {
         self.key_len as usize + usize::from(self.value_len)
     }
 
-    fn newest(&self) -> Option<NewestWrite> {
+    fn newest_write(&self) -> Option<NewestWrite> {
         self.kind.map(|kind| NewestWrite { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
     }
 
     /// Returns a timestamp above which no version has deleted or moved the row, if one is known. See
     /// [`LatestState::same_row_since`].
     fn same_row_since(&self) -> Option<Timestamp> {
-        let since_ms = self.commit_ts.physical_ms() - u64::from(self.same_row_for_ms);
-        (self.same_row_for_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
+        let since_ms = self.commit_ts.physical_ms() - u64::from(self.row_identity_age_ms);
+        (self.row_identity_age_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
 
     /// Returns whether the entry is a tombstone older than `ts`, so that no read from `ts` on finds a row or lock.
@@ -82,7 +82,7 @@ impl Row {
     }
 
     /// Appends `key` and `value` to `records`, and returns this row's metadata pointing to them.
-    fn with_record(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
+    fn append_key_and_value(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
         let offset = records.len() as u32;
         let has_value = value.is_some();
         let value = value.unwrap_or_default();
@@ -100,35 +100,35 @@ fn abbreviated_key(key: &[u8], from: usize) -> u32 {
 
 /// Prefetches the cached rows of a group of keys into the CPU cache, if they lie in different segments.
 ///
-/// A lookup has three dependent CPU cache misses: in `abbreviated_keys`, in `rows` and in `records`. Doing each step
-/// for all keys before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry,
-/// ICDE 2004).
+/// A lookup has three dependent CPU cache misses: in `abbreviated_keys`, in `rows` and in `key_value_buffer`. Doing
+/// each step for all keys before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and
+/// Mowry, ICDE 2004).
 pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
     if std::ptr::eq(*first, *last) {
         return;
     }
 
-    let mut positions = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
+    let mut positions = SmallVec::<[(&Segment, usize); KEYS_PER_PREFETCH]>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
         let head = abbreviated_key(key, segment.prefix_len);
         positions.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));
     }
 
-    // Each position in `rows` becomes an offset in `records`.
+    // Each position in `rows` becomes an offset in `key_value_buffer`.
     for (segment, position) in &mut positions {
         *position = segment.rows.get(*position).map_or(0, |row| row.offset as usize);
     }
 
     // Touch the first three CPU cache lines of each record, so that they are loaded.
     for (segment, offset) in positions {
-        std::hint::black_box([0, 64, 128].map(|ahead| segment.records.get(offset + ahead).copied()));
+        std::hint::black_box([0, 64, 128].map(|ahead| segment.key_value_buffer.get(offset + ahead).copied()));
     }
 }
 
 /// The thresholds for pruning a segment's tombstones, the entries of deleted keys.
 #[derive(Clone, Copy)]
-pub(super) struct TombstonePruning {
+pub(super) struct PruneThresholds {
     /// The cutoff timestamp: only tombstones of earlier deletes are removed.
     pub before: Timestamp,
     /// The minimum number of old tombstones that a segment must have before they are removed.
@@ -145,13 +145,13 @@ pub struct Segment {
     /// Length of the prefix that all keys of the range share.
     prefix_len: usize,
     /// The keys and values of all rows. Overwritten ones stay as garbage until the buffer is full and gets compacted.
-    records: Vec<u8>,
+    key_value_buffer: Vec<u8>,
     /// The commit timestamp of the newest tombstone that was pruned from this segment, or zero. Reads at older
     /// timestamps cannot rely on the segment.
     max_pruned_ts: Timestamp,
     /// The lowest and the highest of the deleted keys that were removed (pruned) from this segment.
-    pruned_bounds: Option<Box<(Bytes, Bytes)>>,
-    was_used: AtomicBool,
+    pruned_key_bounds: Option<Box<(Bytes, Bytes)>>,
+    was_recently_used: AtomicBool,
 }
 
 impl Segment {
@@ -168,8 +168,9 @@ impl Segment {
         while is_valid {
             records += 1;
             bytes += cursor.key().len() + cursor.value().len();
-            let fits =
-                records <= max_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
+            let fits = records <= max_rows / 2
+                && bytes <= MAX_SEGMENT_BYTES / 2
+                && cursor.value().len() <= LARGEST_VALUE_BYTES;
             match codec::split_versioned(cursor.key()) {
                 Some((key, _)) if fits && gap.contains(key) => key.clone_into(&mut start),
                 _ => return Ok(start.into()),
@@ -189,7 +190,7 @@ impl Segment {
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
 
         // A buffer that grows is copied at each doubling. This one is allocated once, and shrunk when it is complete.
-        let mut records = Vec::with_capacity(SEGMENT_BYTES + LARGEST_VALUE_BYTES);
+        let mut records = Vec::with_capacity(MAX_SEGMENT_BYTES + LARGEST_VALUE_BYTES);
         let mut rows = Vec::with_capacity(max_rows);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
@@ -206,13 +207,16 @@ impl Segment {
             let value = if kind == WriteKind::Put { Some(value) } else { older_value.as_deref() };
 
             let is_large = value.is_some_and(|value| value.len() > LARGEST_VALUE_BYTES);
-            if is_large || rows.len() == max_rows || records.len() >= SEGMENT_BYTES {
+            if is_large || rows.len() == max_rows || records.len() >= MAX_SEGMENT_BYTES {
                 range.end = Bytes::copy_from_slice(key);
                 break;
             }
 
-            let row =
-                Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.with_record(&mut records, key, value);
+            let row = Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.append_key_and_value(
+                &mut records,
+                key,
+                value,
+            );
             rows.push(row);
 
             // Skip the key's older versions.
@@ -243,15 +247,15 @@ impl Segment {
             rows,
             abbreviated_keys: Vec::new(),
             prefix_len: 0,
-            records,
+            key_value_buffer: records,
             max_pruned_ts: Timestamp::ZERO,
-            pruned_bounds: None,
-            was_used: true.into(),
+            pruned_key_bounds: None,
+            was_recently_used: true.into(),
         };
-        segment.records.shrink_to_fit();
+        segment.key_value_buffer.shrink_to_fit();
         segment.rebuild_abbreviated_keys();
         for lock in &locks {
-            segment.lock(&lock.key);
+            segment.mark_locked(&lock.key);
         }
         Ok(Some(segment))
     }
@@ -262,16 +266,17 @@ impl Segment {
         self.rows.shrink_to_fit();
         self.prefix_len = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
         self.abbreviated_keys =
-            self.rows.iter().map(|row| abbreviated_key(row.key(&self.records), self.prefix_len)).collect();
+            self.rows.iter().map(|row| abbreviated_key(row.key(&self.key_value_buffer), self.prefix_len)).collect();
     }
 
     /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
     /// bytes in use.
-    fn compact_records(&mut self, spare: impl FnOnce(usize) -> usize) {
+    fn compact_buffer(&mut self, spare: impl FnOnce(usize) -> usize) {
         let used_bytes = self.rows.iter().map(Row::bytes).sum::<usize>();
-        let old_records = std::mem::replace(&mut self.records, Vec::with_capacity(used_bytes + spare(used_bytes)));
+        let old_records =
+            std::mem::replace(&mut self.key_value_buffer, Vec::with_capacity(used_bytes + spare(used_bytes)));
         for row in &mut self.rows {
-            *row = row.with_record(&mut self.records, row.key(&old_records), row.value(&old_records));
+            *row = row.append_key_and_value(&mut self.key_value_buffer, row.key(&old_records), row.value(&old_records));
         }
     }
 
@@ -279,22 +284,22 @@ impl Segment {
     pub(super) fn truncate(&mut self, end: &[u8]) {
         self.rows.truncate(self.find(end).unwrap_or_else(|position| position));
         self.range.end = Bytes::copy_from_slice(end);
-        self.pruned_bounds.take_if(|bounds| *bounds.1 >= *end);
-        self.compact_records(|_| 0);
+        self.pruned_key_bounds.take_if(|bounds| *bounds.1 >= *end);
+        self.compact_buffer(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
     /// Truncates the segment to its first `max_rows` rows, if it has more than twice that many.
     pub(super) fn limit_rows(&mut self, max_rows: usize) {
         if self.rows.len() > 2 * max_rows {
-            let end = self.rows[max_rows].key(&self.records).to_vec();
+            let end = self.rows[max_rows].key(&self.key_value_buffer).to_vec();
             self.truncate(&end);
         }
     }
 
     /// Removes the entries of keys that were deleted before `before`, if there are at least `min_rows` of them.
     /// Afterwards, reads with snapshots from before those deletes cannot use the segment.
-    pub(super) fn prune(&mut self, TombstonePruning { before, min_rows }: TombstonePruning) {
+    pub(super) fn prune_tombstones(&mut self, PruneThresholds { before, min_rows }: PruneThresholds) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
         if tombstones().count() < min_rows {
             return;
@@ -302,26 +307,26 @@ impl Segment {
 
         // Remember the newest removed delete, and the bounds of the removed keys. Older snapshots may still see those
         // rows.
-        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
+        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.key_value_buffer));
         let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
         self.max_pruned_ts = tombstones().map(|row| row.commit_ts).fold(self.max_pruned_ts, Timestamp::max);
         self.extend_pruned_bounds(keys);
 
         self.rows.retain(|row| !row.is_tombstone_before(before));
-        self.compact_records(|_| 0);
+        self.compact_buffer(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
     fn extend_pruned_bounds(&mut self, keys: Option<(Bytes, Bytes)>) {
-        let all_bounds = self.pruned_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
+        let all_bounds = self.pruned_key_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
         let hull = all_bounds.reduce(|(low, high), (other_low, other_high)| (low.min(other_low), high.max(other_high)));
-        self.pruned_bounds = hull.map(Box::new);
+        self.pruned_key_bounds = hull.map(Box::new);
     }
 
     /// Returns the first key, in scan order, of the deleted keys that were dropped from this segment. Returns `None` if
     /// there is none, or if `ts` is too old for the segment to serve.
-    pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
-        let (lowest, highest) = self.pruned_bounds.as_deref().filter(|_| ts >= self.max_pruned_ts)?;
+    pub(super) fn first_pruned_key(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
+        let (lowest, highest) = self.pruned_key_bounds.as_deref().filter(|_| ts >= self.max_pruned_ts)?;
         Some(if reverse { highest } else { lowest })
     }
 
@@ -335,13 +340,15 @@ impl Segment {
     pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
         self.range.start = empty.range.start;
         self.max_pruned_ts = self.max_pruned_ts.max(empty.max_pruned_ts);
-        self.extend_pruned_bounds(empty.pruned_bounds.map(|keys| *keys));
+        self.extend_pruned_bounds(empty.pruned_key_bounds.map(|keys| *keys));
         self.rebuild_abbreviated_keys();
     }
 
     /// Returns the segment's memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        SEGMENT_OVERHEAD_BYTES + self.records.capacity() + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
+        SEGMENT_OVERHEAD_BYTES
+            + self.key_value_buffer.capacity()
+            + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
 
     pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
@@ -350,7 +357,7 @@ impl Segment {
 
     /// Whether the segment was read since the last call.
     pub(super) fn take_used_flag(&mut self) -> bool {
-        std::mem::take(self.was_used.get_mut())
+        std::mem::take(self.was_recently_used.get_mut())
     }
 
     /// Binary-searches the rows for `key`, which must lie in the segment's range.
@@ -359,15 +366,15 @@ impl Segment {
         let first = self.abbreviated_keys.partition_point(|stored_head| *stored_head < head);
         let end = self.abbreviated_keys.partition_point(|stored_head| *stored_head <= head);
         self.rows[first..end]
-            .binary_search_by(|row| row.key(&self.records).cmp(key))
+            .binary_search_by(|row| row.key(&self.key_value_buffer).cmp(key))
             .map(|position| first + position)
             .map_err(|position| first + position)
     }
 
     fn mark_recently_used(&self) {
         // Load before storing, to avoid writing to a cache line that other CPU cores share.
-        if !self.was_used.load(Ordering::Relaxed) {
-            self.was_used.store(true, Ordering::Relaxed);
+        if !self.was_recently_used.load(Ordering::Relaxed) {
+            self.was_recently_used.store(true, Ordering::Relaxed);
         }
     }
 
@@ -380,7 +387,7 @@ impl Segment {
     pub(super) fn scan(
         &self,
         rest: &mut KeyRange,
-        (ts, pruning): (Timestamp, TombstonePruning),
+        (ts, pruning): (Timestamp, PruneThresholds),
         reverse: bool,
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
@@ -397,7 +404,7 @@ impl Segment {
         let first = if has_start { position_of(&rest.start) } else { 0 };
         let end = if has_end { position_of(&rest.end) } else { self.rows.len() };
 
-        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
+        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.key_value_buffer));
         let mut tombstones = 0;
         for step in first..end {
             let position = if reverse { end - 1 - (step - first) } else { step };
@@ -406,8 +413,8 @@ impl Segment {
             // tombstones.
             let stop = if row.is_locked || row.commit_ts > ts {
                 ScanStop::Unknown(key_of(row))
-            } else if let Some(value) = row.value(&self.records) {
-                if accept(row.key(&self.records), value) {
+            } else if let Some(value) = row.value(&self.key_value_buffer) {
+                if accept(row.key(&self.key_value_buffer), value) {
                     continue;
                 }
                 ScanStop::Border
@@ -446,15 +453,15 @@ impl Segment {
     }
 
     /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
-    pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
+    pub(super) fn latest_state(&self, key: &[u8]) -> Option<LatestState> {
         let row = self.row_or_empty(key);
         let may_be_pruned = row.kind.is_none() && self.max_pruned_ts != Timestamp::ZERO;
         if row.is_locked || may_be_pruned {
             return None;
         }
 
-        let value = row.value(&self.records).map(Bytes::copy_from_slice);
-        Some(LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
+        let value = row.value(&self.key_value_buffer).map(Bytes::copy_from_slice);
+        Some(LatestState { newest: row.newest_write(), value, same_row_since: row.same_row_since() })
     }
 
     /// Returns the value of `key` at `ts`: `Some(None)` if it has no row, `None` if the segment cannot tell. See
@@ -462,7 +469,7 @@ impl Segment {
     pub(super) fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
         let row = self.row_or_empty(key);
         let is_known = !row.is_locked && self.unchanged_since(&row) <= ts;
-        is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
+        is_known.then(|| row.value(&self.key_value_buffer).map(Bytes::copy_from_slice))
     }
 
     /// Returns a timestamp after which the key of `row` has not changed. A key without a cached version may be a
@@ -480,15 +487,15 @@ impl Segment {
 
         self.reserve(key.len());
         self.abbreviated_keys.insert(position, abbreviated_key(key, self.prefix_len));
-        self.rows.insert(position, Row::default().with_record(&mut self.records, key, None));
+        self.rows.insert(position, Row::default().append_key_and_value(&mut self.key_value_buffer, key, None));
         position
     }
 
     /// Makes sure that `bytes` more fit into the buffer of keys and values. A full buffer is compacted, and gets 25%
     /// spare capacity.
     fn reserve(&mut self, bytes: usize) {
-        if self.records.len() + bytes > self.records.capacity() {
-            self.compact_records(|used| bytes + (used + bytes) / 4);
+        if self.key_value_buffer.len() + bytes > self.key_value_buffer.capacity() {
+            self.compact_buffer(|used| bytes + (used + bytes) / 4);
         }
     }
 
@@ -503,22 +510,23 @@ impl Segment {
         }
 
         // Track for how long the key has held the same row. A delete or a move of the row restarts the count.
-        let same_row_for_ms = u64::from(row.same_row_for_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
+        let same_row_for_ms =
+            u64::from(row.row_identity_age_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
         let is_same_row = row.has_value && version.row_end().is_none();
-        row.same_row_for_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };
+        row.row_identity_age_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };
 
         match kind {
             WriteKind::Lock => {}
             WriteKind::Delete => row.has_value = false,
             // A value that fits overwrites the old one in place.
             WriteKind::Put if value.len() <= row.value_len.into() => {
-                self.records[row.value_offset()..][..value.len()].copy_from_slice(value);
+                self.key_value_buffer[row.value_offset()..][..value.len()].copy_from_slice(value);
                 row.value_len = value.len() as u16;
                 row.has_value = true;
             }
             WriteKind::Put => {
                 self.reserve(key.len() + value.len());
-                row = row.with_record(&mut self.records, key, Some(value));
+                row = row.append_key_and_value(&mut self.key_value_buffer, key, Some(value));
             }
         }
         self.rows[position] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
@@ -528,16 +536,16 @@ impl Segment {
     /// Returns whether the segment stays valid when garbage collection deletes the version of `key` at `commit_ts`. It
     /// does, unless that is the cached version.
     pub(super) fn survives_gc_of(&self, key: &[u8], commit_ts: Timestamp) -> bool {
-        let newest = self.find(key).ok().and_then(|position| self.rows[position].newest());
+        let newest = self.find(key).ok().and_then(|position| self.rows[position].newest_write());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }
 
-    pub(super) fn lock(&mut self, key: &[u8]) {
+    pub(super) fn mark_locked(&mut self, key: &[u8]) {
         let position = self.find_or_insert_row(key);
         self.rows[position].is_locked = true;
     }
 
-    pub(super) fn unlock(&mut self, key: &[u8]) {
+    pub(super) fn mark_unlocked(&mut self, key: &[u8]) {
         if let Ok(position) = self.find(key) {
             self.rows[position].is_locked = false;
         }

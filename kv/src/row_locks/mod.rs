@@ -44,15 +44,15 @@ pub use wait_edges::WaitEdge;
 pub const MAX_ROWS: usize = 1_000_000;
 /// How long a client may rely on a row lock after it has sent the request or a check. A commit needs a little over two
 /// round trips of this time. A longer lease would lengthen the pause of writes after a failover.
-pub(crate) const LOCK_LEASE: std::time::Duration = std::time::Duration::from_millis(300);
+pub(crate) const LOCK_LEASE_DURATION: std::time::Duration = std::time::Duration::from_millis(300);
 /// The largest difference between the rates of two nodes' monotonic clocks, as for leader leases.
 pub(crate) const MAX_DRIFT_PERCENT: u64 = 5;
-/// How long a store honours a lock lease: [`LOCK_LEASE`] and the allowance for drift.
+/// How long a store honours a lock lease: [`LOCK_LEASE_DURATION`] and the allowance for drift.
 pub(crate) const GRACE_PERIOD: std::time::Duration =
-    std::time::Duration::from_millis(LOCK_LEASE.as_millis() as u64 * (100 + MAX_DRIFT_PERCENT) / 100);
+    std::time::Duration::from_millis(LOCK_LEASE_DURATION.as_millis() as u64 * (100 + MAX_DRIFT_PERCENT) / 100);
 /// How often the whole table is searched for expired locks. Locks that have waiters are removed sooner, by those
 /// waiters.
-const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
+const EXPIRY_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// A row with more holders and waiters than this is checked for expired transactions only once per
 /// `CONTENDED_EXPIRY_CHECK_INTERVAL`, not at every lock request.
@@ -140,7 +140,7 @@ pub struct Grant {
 struct RowLockState {
     holders: SmallVec<[LockHolder; 1]>,
     /// The waiting lock requests, in arrival order.
-    queue: Vec<LockHolder>,
+    wait_queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.
     expiry_checked_at: Instant,
 }
@@ -154,17 +154,17 @@ struct LockHolder {
 }
 
 #[derive(Debug)]
-struct Owner {
+struct LockOwner {
     expires_at: Instant,
     /// The end of the owner's last lock lease.
     lease_end: Instant,
-    label: Bytes,
+    statement_text: Bytes,
     /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
     /// whenever this transaction waits.
     paired_start_ts: Timestamp,
     /// How many lock downgrades the transaction had sent before its latest lock request. If one of these downgrades
     /// arrives late, the store ignores it, so that it cannot weaken the newer lock.
-    downgrades: u64,
+    downgrade_count: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
     /// Set while the transaction waits for other transactions to end, instead of for a row lock. Holds the locked row
@@ -172,15 +172,15 @@ struct Owner {
     blocking_txns: Option<(Bytes, Vec<Timestamp>)>,
 }
 
-impl Owner {
+impl LockOwner {
     /// Creates the entry of a transaction that has no locks yet. It expires at `until`.
     fn expiring_at(until: Instant) -> Self {
-        Owner {
+        LockOwner {
             expires_at: until,
             lease_end: Instant::default(),
-            label: Bytes::new(),
+            statement_text: Bytes::new(),
             paired_start_ts: Timestamp::ZERO,
-            downgrades: 0,
+            downgrade_count: 0,
             keys: HashSet::new(),
             blocking_txns: None,
         }
@@ -190,14 +190,14 @@ impl Owner {
 /// The row locks of one store.
 #[derive(Debug, Default)]
 pub struct RowLocks {
-    /// The holders and waiters of each row, by key. The iteration order of this map and of [`Owner::keys`] differs
+    /// The holders and waiters of each row, by key. The iteration order of this map and of [`LockOwner::keys`] differs
     /// between runs, so methods that list keys sort them.
-    rows: HashMap<Bytes, RowLockState>,
-    owners: BTreeMap<Timestamp, Owner>,
-    packs: Vec<packs::LockPack>,
-    last_sweep: Instant,
+    locks_by_key: HashMap<Bytes, RowLockState>,
+    owners: BTreeMap<Timestamp, LockOwner>,
+    packs: Vec<packs::SharedLockPack>,
+    last_expiry_sweep_at: Instant,
     /// This store's recent region splits, oldest first: the region and term of the parent, and of the new region.
-    splits: VecDeque<(LockScope, LockScope)>,
+    recent_region_splits: VecDeque<(LockScope, LockScope)>,
 }
 
 /// Returns whether a lock in mode `held_mode` conflicts with another transaction's request for mode `requested_mode`
@@ -222,7 +222,7 @@ pub(crate) fn is_leased_mode(mode: RowLockMode) -> bool {
 
 /// Returns whether a request for mode `requested_mode` must wait for an earlier, still queued request for mode
 /// `earlier`. A `Probe` never has to: it only waits for writers, and a queued transaction has not written the row yet.
-fn queues_behind(earlier: RowLockMode, requested_mode: RowLockMode) -> bool {
+fn must_queue_behind(earlier: RowLockMode, requested_mode: RowLockMode) -> bool {
     requested_mode != RowLockMode::Probe && conflicts(earlier, requested_mode)
 }
 
@@ -242,32 +242,32 @@ impl RowLocks {
 
         let LockRequest { owner, mode, until, label, twin, downgrades } = request;
         let claim = LockHolder { owner, mode, scope };
-        let is_full = self.rows.len() >= MAX_ROWS;
-        let outcome = match self.rows.entry(key.clone()) {
+        let is_full = self.locks_by_key.len() >= MAX_ROWS;
+        let outcome = match self.locks_by_key.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(entry) => entry.insert(RowLockState::default()).acquire_or_enqueue(claim),
             Entry::Occupied(_) => {
                 // This may remove the row, so it is looked up again.
                 self.remove_expired(key, Some(scope), now, grants);
-                self.rows.entry(key.clone()).or_default().acquire_or_enqueue(claim)
+                self.locks_by_key.entry(key.clone()).or_default().acquire_or_enqueue(claim)
             }
         };
 
         // Record the row with its owner, for release and expiry. Requests may arrive out of order, so the expiry time
         // and the count of downgrades only grow.
-        let entry = self.owners.entry(owner).or_insert_with(|| Owner::expiring_at(until));
+        let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
-        entry.label = label;
+        entry.statement_text = label;
         entry.paired_start_ts = twin;
-        entry.downgrades = entry.downgrades.max(downgrades);
+        entry.downgrade_count = entry.downgrade_count.max(downgrades);
         entry.keys.insert(key.clone());
         outcome
     }
 
     /// The transactions that hold a row of `range`, or wait for one.
     pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
-        let rows = self.rows.iter().filter(|(key, _)| range.contains(key));
-        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue))
+        let rows = self.locks_by_key.iter().filter(|(key, _)| range.contains(key));
+        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.wait_queue))
             .map(|lock| lock.owner)
             .chain(self.pack_owners(range))
             .collect()
@@ -283,18 +283,18 @@ impl RowLocks {
         claimant: Timestamp,
         until: Instant,
     ) {
-        let Some(row) = self.rows.get_mut(key) else { return };
+        let Some(row) = self.locks_by_key.get_mut(key) else { return };
         if row.holders.iter().any(|lock| lock.owner == holder) {
             return;
         }
         let Some(position) = row.holders.iter().position(|lock| lock.owner == claimant) else { return };
 
         let lock = row.holders.swap_remove(position);
-        row.queue.retain(|request| request.owner != claimant);
-        row.queue.insert(0, lock);
+        row.wait_queue.retain(|request| request.owner != claimant);
+        row.wait_queue.insert(0, lock);
         row.holders.push(LockHolder { owner: holder, mode, scope: lock.scope });
 
-        let entry = self.owners.entry(holder).or_insert_with(|| Owner::expiring_at(until));
+        let entry = self.owners.entry(holder).or_insert_with(|| LockOwner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.keys.insert(key.clone());
     }
@@ -321,12 +321,12 @@ impl RowLocks {
     /// need the stronger mode again.
     pub fn downgrade(&mut self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> Vec<Grant> {
         let mut grants = Vec::new();
-        if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
+        if self.owners.get(&owner).is_none_or(|entry| entry.downgrade_count >= number) {
             return grants;
         }
 
         for key in keys {
-            if let Some(row) = self.rows.get_mut(key) {
+            if let Some(row) = self.locks_by_key.get_mut(key) {
                 for lock in row.holders.iter_mut().filter(|lock| lock.owner == owner) {
                     lock.mode = lock.mode.min(mode);
                 }
@@ -338,8 +338,8 @@ impl RowLocks {
 
     /// Grants a waiting lock request ahead of the rest of the queue, if it conflicts with no holder.
     pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
-        let row = self.rows.get_mut(key)?;
-        let claim = *row.queue.iter().find(|lock| lock.owner == owner && !row.is_blocked_by_holder(lock))?;
+        let row = self.locks_by_key.get_mut(key)?;
+        let claim = *row.wait_queue.iter().find(|lock| lock.owner == owner && !row.is_blocked_by_holder(lock))?;
         row.promote_to_holder(claim);
         Some(Grant { owner, key: key.clone() })
     }
@@ -357,8 +357,8 @@ impl RowLocks {
     /// requests granted as a result.
     pub fn give_up(&mut self, owner: Timestamp, key: &Bytes) -> Vec<Grant> {
         let mut grants = Vec::new();
-        let Some(row) = self.rows.get_mut(key) else { return grants };
-        row.queue.retain(|lock| lock.owner != owner);
+        let Some(row) = self.locks_by_key.get_mut(key) else { return grants };
+        row.wait_queue.retain(|lock| lock.owner != owner);
         let holds = row.holders.iter().any(|lock| lock.owner == owner);
         if !holds {
             self.remove_owner_key(owner, key);
@@ -371,13 +371,13 @@ impl RowLocks {
     /// end. They need not have locks on this store. Returns `false` if `owner` does not hold the row.
     pub fn begin_txn_wait(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, waiter: Waiter) -> bool {
         let holds = |row: &RowLockState| row.holders.iter().any(|lock| lock.owner == owner);
-        if !self.rows.get(key).is_some_and(holds) {
+        if !self.locks_by_key.get(key).is_some_and(holds) {
             return false;
         }
 
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
         entry.blocking_txns = Some((key.clone(), others));
-        entry.label = waiter.label;
+        entry.statement_text = waiter.label;
         entry.paired_start_ts = waiter.twin;
         true
     }
@@ -437,42 +437,42 @@ impl RowLocks {
         scope: LockScope,
         now: Instant,
     ) -> Option<Timestamp> {
-        // The row may be in a pack: many shared locks held as one, which have no entries in `rows`.
+        // The row may be in a pack: many shared locks held as one, which have no entries in `locks_by_key`.
         if let Some((packer, _)) = self.blocking_pack(key, owner, mode, scope, now) {
             return Some(packer);
         }
-        let others = self.rows.get(key)?.holders.iter().filter(|lock| lock.owner != owner);
+        let others = self.locks_by_key.get(key)?.holders.iter().filter(|lock| lock.owner != owner);
         let mut others = others.filter(|lock| conflicts(lock.mode, mode) && !lock.is_stale(scope));
-        others.find(|lock| self.is_alive(lock.owner, now)).map(|lock| lock.owner)
+        others.find(|lock| self.is_owner_alive(lock.owner, now)).map(|lock| lock.owner)
     }
 
     /// Returns whether the owner holds the row's lock now. Unlike `holds`, it does not check that the lock was held
     /// without interruption.
     pub fn holds_now(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
         let is_held = |lock: &LockHolder| lock.owner == owner && !lock.is_stale(scope);
-        self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
+        self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
     }
 
     /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `scope`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
         let is_held = |lock: &LockHolder| lock.owner == owner && lock.scope == scope;
-        self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
+        self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
     }
 
     /// Records that the region `child` was split off `parent`, which this store leads. `child.term` is the term of the
     /// new region's first leader.
     pub fn split(&mut self, parent: LockScope, child: LockScope) {
-        if self.splits.len() == MAX_REMEMBERED_SPLITS {
-            self.splits.pop_front();
+        if self.recent_region_splits.len() == MAX_REMEMBERED_SPLITS {
+            self.recent_region_splits.pop_front();
         }
-        self.splits.push_back((parent, child));
+        self.recent_region_splits.push_back((parent, child));
     }
 
     /// Returns whether row locks are still valid in `current_scope`, a region and term, if they were granted in
     /// `grant_scope`. They are if the two are equal, or if `current_scope` descends from `grant_scope` only through
     /// splits on this store.
     pub fn continues(&self, grant_scope: LockScope, mut current_scope: LockScope) -> bool {
-        let mut splits = self.splits.iter().rev();
+        let mut splits = self.recent_region_splits.iter().rev();
         while current_scope != grant_scope {
             let Some((parent, _)) = splits.find(|(_, child)| *child == current_scope) else { return false };
             current_scope = *parent;
@@ -482,25 +482,25 @@ impl RowLocks {
 
     /// Returns the number of rows that are held or waited for.
     pub fn len(&self) -> usize {
-        self.rows.len()
+        self.locks_by_key.len()
     }
 
     /// Returns whether no row is held or waited for.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.locks_by_key.is_empty()
     }
 
-    fn is_alive(&self, owner: Timestamp, now: Instant) -> bool {
+    fn is_owner_alive(&self, owner: Timestamp, now: Instant) -> bool {
         self.owners.get(&owner).is_some_and(|entry| entry.expires_at > now)
     }
 
     /// Removes a row's expired holders and waiters. If `scope` gives the current region and Raft term, this also
     /// removes the locks granted in other terms. Waiters from other terms stay queued.
     fn remove_expired(&mut self, key: &Bytes, scope: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
-        let Some(row) = self.rows.get_mut(key) else { return };
+        let Some(row) = self.locks_by_key.get_mut(key) else { return };
         let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
         // The check is costly for a row with many waiters, so it is rate-limited, unless a holder is from another term.
-        let is_crowded = row.holders.len() + row.queue.len() > CONTENDED_ROW_THRESHOLD;
+        let is_crowded = row.holders.len() + row.wait_queue.len() > CONTENDED_ROW_THRESHOLD;
         if is_crowded
             && now.since(row.expiry_checked_at) < CONTENDED_EXPIRY_CHECK_INTERVAL
             && !row.holders.iter().any(is_stale)
@@ -513,20 +513,20 @@ impl RowLocks {
         let void_holders: Vec<Timestamp> =
             row.holders.iter().filter(|lock| is_expired(lock) || is_stale(lock)).map(|lock| lock.owner).collect();
         let void_waiters: Vec<Timestamp> =
-            row.queue.iter().filter(|lock| is_expired(lock)).map(|lock| lock.owner).collect();
+            row.wait_queue.iter().filter(|lock| is_expired(lock)).map(|lock| lock.owner).collect();
         if void_holders.is_empty() && void_waiters.is_empty() {
             return;
         }
 
         row.holders.retain(|lock| !void_holders.contains(&lock.owner));
-        row.queue.retain(|lock| !void_waiters.contains(&lock.owner));
+        row.wait_queue.retain(|lock| !void_waiters.contains(&lock.owner));
         // The remaining waiters will be granted the row in the current term.
-        for request in &mut row.queue {
+        for request in &mut row.wait_queue {
             request.scope = scope.unwrap_or(request.scope);
         }
 
         // A holder that has lost its lock may still wait for an upgrade, and then keeps its entry for the row.
-        let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|lock| lock.owner == *owner);
+        let stays = |owner: &Timestamp| row.holders.iter().chain(&row.wait_queue).any(|lock| lock.owner == *owner);
         let departed_owners: Vec<Timestamp> =
             void_holders.into_iter().chain(void_waiters).filter(|owner| !stays(owner)).collect();
         for owner in departed_owners {
@@ -553,11 +553,11 @@ impl RowLocks {
         is_dropped: impl Fn(&LockHolder) -> bool,
         grants: &mut Vec<Grant>,
     ) {
-        let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
+        let Entry::Occupied(mut entry) = self.locks_by_key.entry(key.clone()) else { return };
         let row = entry.get_mut();
         row.holders.retain(|lock| !is_dropped(lock));
-        row.queue.retain(|lock| !is_dropped(lock));
-        if !row.queue.is_empty() {
+        row.wait_queue.retain(|lock| !is_dropped(lock));
+        if !row.wait_queue.is_empty() {
             self.grant_waiters(key, grants);
         } else if row.holders.is_empty() {
             entry.remove();
@@ -566,36 +566,39 @@ impl RowLocks {
 
     /// Grants the row's waiting requests that no longer conflict, and removes the row if it has no holders or waiters.
     fn grant_waiters(&mut self, key: &Bytes, grants: &mut Vec<Grant>) {
-        let Some(row) = self.rows.get_mut(key) else { return };
-        grants.extend(row.grant().into_iter().map(|owner| Grant { owner, key: key.clone() }));
-        if row.holders.is_empty() && row.queue.is_empty() {
-            self.rows.remove(key);
+        let Some(row) = self.locks_by_key.get_mut(key) else { return };
+        grants.extend(row.grant_queued_requests().into_iter().map(|owner| Grant { owner, key: key.clone() }));
+        if row.holders.is_empty() && row.wait_queue.is_empty() {
+            self.locks_by_key.remove(key);
         }
     }
 
-    /// Removes the locks of all expired transactions, at most once per `SWEEP_INTERVAL`. Otherwise a lock on a row that
-    /// is never requested again would stay forever, for example after the store has lost the region's leadership.
+    /// Removes the locks of all expired transactions, at most once per `EXPIRY_SWEEP_INTERVAL`. Otherwise a lock on a
+    /// row that is never requested again would stay forever, for example after the store has lost the region's
+    /// leadership.
     pub fn sweep(&mut self, now: Instant) {
-        if now.since(self.last_sweep) < SWEEP_INTERVAL {
+        if now.since(self.last_expiry_sweep_at) < EXPIRY_SWEEP_INTERVAL {
             return;
         }
-        self.last_sweep = now;
+        self.last_expiry_sweep_at = now;
 
-        let is_expired = |entry: &&Owner| entry.expires_at <= now;
+        let is_expired = |entry: &&LockOwner| entry.expires_at <= now;
         let keys: BTreeSet<Bytes> =
             self.owners.values().filter(is_expired).flat_map(|entry| entry.keys.clone()).collect();
 
         // Skip rows that have a live waiter, because this sweep has no way to wake it. The waiter's next poll removes
         // the expired locks instead.
         let has_live_waiter = |key: &Bytes| {
-            self.rows.get(key).is_some_and(|row| row.queue.iter().any(|lock| self.is_alive(lock.owner, now)))
+            self.locks_by_key
+                .get(key)
+                .is_some_and(|row| row.wait_queue.iter().any(|lock| self.is_owner_alive(lock.owner, now)))
         };
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| !has_live_waiter(key)).collect();
 
         for key in &keys {
             self.remove_expired(key, None, now, &mut Vec::new());
         }
-        self.rows.shrink_to(2 * self.rows.len());
+        self.locks_by_key.shrink_to(2 * self.locks_by_key.len());
     }
 }
 
@@ -618,18 +621,22 @@ impl RowLockState {
         }
 
         let is_blocked = self.is_blocked_by_holder(&claim);
-        if !is_blocked && self.queue.is_empty() {
+        if !is_blocked && self.wait_queue.is_empty() {
             self.promote_to_holder(claim);
             return AcquireOutcome::Held;
         }
 
         // A repeated request keeps its position in the queue.
-        match self.queue.iter_mut().find(|lock| lock.owner == owner) {
+        match self.wait_queue.iter_mut().find(|lock| lock.owner == owner) {
             Some(request) => request.mode = request.mode.max(mode),
-            None => self.queue.push(claim),
+            None => self.wait_queue.push(claim),
         }
         // Adding a request to the queue cannot make any other request grantable.
-        if !is_blocked && self.grant().contains(&owner) { AcquireOutcome::Held } else { AcquireOutcome::Waits }
+        if !is_blocked && self.grant_queued_requests().contains(&owner) {
+            AcquireOutcome::Held
+        } else {
+            AcquireOutcome::Waits
+        }
     }
 
     fn is_upgrade(&self, request: &LockHolder) -> bool {
@@ -637,15 +644,15 @@ impl RowLockState {
     }
 
     /// Moves all grantable lock requests from the queue to the holders, and returns their transactions.
-    fn grant(&mut self) -> Vec<Timestamp> {
-        let mut order: Vec<LockHolder> = self.queue.clone();
+    fn grant_queued_requests(&mut self) -> Vec<Timestamp> {
+        let mut order: Vec<LockHolder> = self.wait_queue.clone();
         // Consider the lock upgrades of current holders first. The sort is stable, so arrival order is otherwise kept.
         order.sort_by_cached_key(|lock| !self.is_upgrade(lock));
 
         let mut new_holders = Vec::new();
         let mut blocked_requests: Vec<LockHolder> = Vec::new();
         for claim in order {
-            let is_behind_waiter = || blocked_requests.iter().any(|lock| queues_behind(lock.mode, claim.mode));
+            let is_behind_waiter = || blocked_requests.iter().any(|lock| must_queue_behind(lock.mode, claim.mode));
             if self.is_blocked_by_holder(&claim) || is_behind_waiter() {
                 blocked_requests.push(claim);
                 continue;
@@ -658,7 +665,7 @@ impl RowLockState {
 
     /// Moves a lock request from the queue to the holders.
     fn promote_to_holder(&mut self, mut claim: LockHolder) {
-        self.queue.retain(|lock| lock.owner != claim.owner);
+        self.wait_queue.retain(|lock| lock.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.
         if let Some(position) = self.holders.iter().position(|lock| lock.owner == claim.owner) {
             claim.scope = self.holders.swap_remove(position).scope;

@@ -10,32 +10,34 @@ use proto::{KeyRange, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
 use super::{LockHolder, LockScope, RowLocks, conflicts};
-use crate::latch::hash;
+use crate::latch::hash_key;
 
-/// Maximum number of shared row locks that one store keeps in compact form (`LockPack`). Their key hashes take 128 MiB.
+/// Maximum number of shared row locks that one store keeps in compact form (`SharedLockPack`). Their key hashes take
+/// 128 MiB.
 const MAX_PACKED_ROWS: usize = 1 << 24;
-/// Maximum number of `LockPack`s (compact sets of shared row locks) on one store. Each lock request checks them all.
+/// Maximum number of `SharedLockPack`s (compact sets of shared row locks) on one store. Each lock request checks them
+/// all.
 const MAX_PACKS: usize = 4096;
 
 #[derive(Debug)]
-pub(super) struct LockPack {
+pub(super) struct SharedLockPack {
     owner: Timestamp,
     mode: RowLockMode,
-    anchor: Bytes,
+    anchor_key: Bytes,
     /// The key range from the pack's first row to its last.
     range: KeyRange,
     /// The hashes of the keys, ascending. A collision only causes a needless wait.
-    hashes: Vec<u64>,
+    key_hashes: Vec<u64>,
 }
 
-impl LockPack {
+impl SharedLockPack {
     fn contains(&self, key: &[u8]) -> bool {
-        self.range.contains(key) && self.hashes.binary_search(&hash(key)).is_ok()
+        self.range.contains(key) && self.key_hashes.binary_search(&hash_key(key)).is_ok()
     }
 }
 
 impl RowLocks {
-    /// Replaces the owner's shared locks on the sorted `keys` by one compact `LockPack`. An ordinary lock on the
+    /// Replaces the owner's shared locks on the sorted `keys` by one compact `SharedLockPack`. An ordinary lock on the
     /// synthetic key `anchor` then stands for all of them. Idempotent.
     ///
     /// All keys must be locked in `mode`, and granted in the region and term `scope`. If not, or if the store has no
@@ -49,34 +51,35 @@ impl RowLocks {
         now: Instant,
     ) -> bool {
         // An earlier attempt has made the pack.
-        if self.rows.contains_key(anchor) {
+        if self.locks_by_key.contains_key(anchor) {
             return self.holds(anchor, owner, scope, now);
         }
 
         let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.scope) == (owner, mode, scope);
-        let is_held = |key: &Bytes| self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_own));
-        let packed_rows: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
+        let is_held = |key: &Bytes| self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_own));
+        let packed_rows: usize = self.packs.iter().map(|pack| pack.key_hashes.len()).sum();
         let has_room = self.packs.len() < MAX_PACKS && packed_rows + keys.len() <= MAX_PACKED_ROWS;
         let [first, .., last] = keys else { return false };
-        if !(has_room && keys.is_sorted() && self.is_alive(owner, now) && keys.iter().all(is_held)) {
+        if !(has_room && keys.is_sorted() && self.is_owner_alive(owner, now) && keys.iter().all(is_held)) {
             return false;
         }
 
-        let mut hashes = Vec::from_iter(keys.iter().map(|key| hash(key)));
+        let mut hashes = Vec::from_iter(keys.iter().map(|key| hash_key(key)));
         hashes.sort_unstable();
         // Copy the keys, so that they do not keep the request's buffer alive.
         let anchor = Bytes::copy_from_slice(anchor);
         let range = KeyRange::new(first.to_vec(), [last, &[0][..]].concat());
-        self.rows.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope });
+        self.locks_by_key.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope });
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.keys.insert(anchor.clone());
         }
-        self.packs.push(LockPack { owner, mode, anchor, range, hashes });
+        self.packs.push(SharedLockPack { owner, mode, anchor_key: anchor, range, key_hashes: hashes });
 
         for key in keys {
             // Drop the row's waiters, or releasing the individual locks below would grant them the row. They will
             // repeat their requests, and then wait for the pack.
-            let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
+            let queue =
+                self.locks_by_key.get_mut(key).map(|row| std::mem::take(&mut row.wait_queue)).unwrap_or_default();
             for waiter in &queue {
                 self.give_up(waiter.owner, key);
             }
@@ -85,8 +88,8 @@ impl RowLocks {
         true
     }
 
-    /// Finds another transaction's `LockPack` that contains `key` and conflicts with `mode`. Returns its owner and its
-    /// anchor, the key whose lock represents the pack.
+    /// Finds another transaction's `SharedLockPack` that contains `key` and conflicts with `mode`. Returns its owner
+    /// and its anchor, the key whose lock represents the pack.
     pub fn blocking_pack(
         &self,
         key: &[u8],
@@ -96,20 +99,21 @@ impl RowLocks {
         now: Instant,
     ) -> Option<(Timestamp, &Bytes)> {
         let mut others = self.packs.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
-        let pack = others.find(|pack| pack.contains(key) && self.holds_now(&pack.anchor, pack.owner, scope, now))?;
-        Some((pack.owner, &pack.anchor))
+        let pack =
+            others.find(|pack| pack.contains(key) && self.holds_now(&pack.anchor_key, pack.owner, scope, now))?;
+        Some((pack.owner, &pack.anchor_key))
     }
 
-    /// Returns the transactions whose `LockPack`s may contain a row of `range`.
+    /// Returns the transactions whose `SharedLockPack`s may contain a row of `range`.
     pub fn pack_owners(&self, range: &KeyRange) -> impl Iterator<Item = Timestamp> {
         self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
     }
 
-    /// Drops the `LockPack`s (compact sets of shared row locks) that `owner` has released. A pack is released together
-    /// with the lock on its synthetic key, `anchor`.
+    /// Drops the `SharedLockPack`s (compact sets of shared row locks) that `owner` has released. A pack is released
+    /// together with the lock on its synthetic key, `anchor`.
     pub(super) fn drop_packs(&mut self, owner: Timestamp) {
         let is_anchored =
-            |pack: &LockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));
+            |pack: &SharedLockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor_key));
         self.packs.retain(|pack| pack.owner != owner || is_anchored(pack));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proto::{Timestamp, wire::RowLockStatus};
 
-use super::{LockHolder, RowLockState, RowLocks, conflicts, queues_behind};
+use super::{LockHolder, RowLockState, RowLocks, conflicts, must_queue_behind};
 
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,13 +54,13 @@ impl RowLocks {
                 mode: lock.mode as i32,
                 granted,
                 waits_for: blockers.cloned().unwrap_or_default(),
-                label: self.owners.get(&lock.owner).map(|owner| owner.label.clone()).unwrap_or_default(),
+                label: self.owners.get(&lock.owner).map(|owner| owner.statement_text.clone()).unwrap_or_default(),
             }
         };
 
-        let locks = first_in_key_order(self.rows.iter(), limit).into_iter().flat_map(|(key, row)| {
+        let locks = first_in_key_order(self.locks_by_key.iter(), limit).into_iter().flat_map(|(key, row)| {
             let holders = row.holders.iter().map(move |lock| (key, lock, true));
-            holders.chain(row.queue.iter().map(move |lock| (key, lock, false)))
+            holders.chain(row.wait_queue.iter().map(move |lock| (key, lock, false)))
         });
         locks.take(limit).map(|(key, lock, is_holder)| status(key, lock, is_holder)).collect()
     }
@@ -71,7 +71,9 @@ impl RowLocks {
     /// gets an edge to T2 but none to the row's holders.
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.txn_wait_edges();
-        for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
+        for (key, row) in
+            first_in_key_order(self.locks_by_key.iter().filter(|(_, row)| !row.wait_queue.is_empty()), usize::MAX)
+        {
             self.add_queue_edges(key, row, &mut waits);
         }
         waits
@@ -80,26 +82,26 @@ impl RowLocks {
     /// Adds the edges of the requests in one row's queue to `waits`.
     fn add_queue_edges(&self, key: &Bytes, row: &RowLockState, waits: &mut Vec<WaitEdge>) {
         // Upgrades come first, as when locks are granted.
-        let mut order: Vec<_> = row.queue.iter().collect();
+        let mut order: Vec<_> = row.wait_queue.iter().collect();
         order.sort_by_cached_key(|request| !row.is_upgrade(request));
 
         // For each lock mode, the queue position of its first request. This bounds the backward search for
         // conflicting requests.
         let mut first_positions = BTreeMap::new();
         for (position, claim) in order.iter().enumerate() {
-            let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
+            let label = self.owners.get(&claim.owner).map(|entry| entry.statement_text.clone()).unwrap_or_default();
             let mut add_edge = |holder, soft| {
                 waits.push(WaitEdge { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
             };
 
-            let conflicting_modes = first_positions.iter().filter(|(mode, _)| queues_behind(**mode, claim.mode));
+            let conflicting_modes = first_positions.iter().filter(|(mode, _)| must_queue_behind(**mode, claim.mode));
             let first_conflict = conflicting_modes.map(|(_, first)| *first).min().unwrap_or(position);
             first_positions.entry(claim.mode).or_insert(position);
 
             // A request ahead that is at least as strong waits for everything that this one would wait for beyond it.
             let requests_ahead = order[first_conflict..position].iter().rev();
             let mut has_transitive_edge = false;
-            for other in requests_ahead.filter(|other| queues_behind(other.mode, claim.mode)) {
+            for other in requests_ahead.filter(|other| must_queue_behind(other.mode, claim.mode)) {
                 add_edge(other.owner, !row.is_blocked_by_holder(claim));
                 if other.mode >= claim.mode && !row.is_upgrade(other) {
                     has_transitive_edge = true;
@@ -153,7 +155,7 @@ impl RowLocks {
                 waiter: *waiter,
                 holder: *holder,
                 key: key.clone(),
-                label: owner.label.clone(),
+                label: owner.statement_text.clone(),
                 soft: false,
             };
             waits.extend(others.iter().map(wait));

@@ -23,14 +23,14 @@ use crate::{Reply, planted::Planted};
 
 /// The process that sent a request: its store and boot id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Caller {
+pub(super) struct CallerProcess {
     store: u64,
     boot_id: u64,
 }
 
-impl From<&RequestHeader> for Caller {
+impl From<&RequestHeader> for CallerProcess {
     fn from(header: &RequestHeader) -> Self {
-        Caller { store: header.caller_store, boot_id: header.caller_boot }
+        CallerProcess { store: header.caller_store, boot_id: header.caller_boot }
     }
 }
 
@@ -40,11 +40,11 @@ struct State {
     latest_boot_ids: BTreeMap<u64, u64>,
     /// For each calling process, the number of its writes that hold latches. Entries are removed only when the caller's
     /// node has restarted.
-    running_writes: BTreeMap<Caller, usize>,
+    write_count_by_caller: BTreeMap<CallerProcess, usize>,
 }
 
 impl State {
-    fn has_ended(&self, caller: Caller) -> bool {
+    fn has_process_ended(&self, caller: CallerProcess) -> bool {
         self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot_id < *latest)
     }
 }
@@ -58,24 +58,28 @@ pub(super) struct CallerRegistry {
 
 /// Counts one write as running for the process that sent it. The guard is created once the write has its latches, and
 /// dropped once the write is applied or has failed for good.
-pub(super) struct WriteGuard {
+pub(super) struct RunningWriteGuard {
     callers: Arc<CallerRegistry>,
-    caller: Caller,
+    caller: CallerProcess,
 }
 
 impl CallerRegistry {
     /// Registers a write. Returns `None` if the caller's process has ended.
-    fn begin(self: &Arc<Self>, caller: Caller, serves_replaced_gateway: bool) -> Option<WriteGuard> {
+    fn register_running_write(
+        self: &Arc<Self>,
+        caller: CallerProcess,
+        serves_replaced_gateway: bool,
+    ) -> Option<RunningWriteGuard> {
         let mut state = self.state.lock();
-        if state.has_ended(caller) && !serves_replaced_gateway {
+        if state.has_process_ended(caller) && !serves_replaced_gateway {
             return None;
         }
-        *state.running_writes.entry(caller).or_default() += 1;
-        Some(WriteGuard { callers: self.clone(), caller })
+        *state.write_count_by_caller.entry(caller).or_default() += 1;
+        Some(RunningWriteGuard { callers: self.clone(), caller })
     }
 
     /// Records that the node of `caller` has restarted, and waits for the running writes of its earlier processes.
-    async fn fence_previous_processes(&self, caller: Caller) {
+    async fn fence_previous_processes(&self, caller: CallerProcess) {
         let latest_boot = {
             let mut state = self.state.lock();
             let latest_boot = state.latest_boot_ids.entry(caller.store).or_default();
@@ -83,13 +87,13 @@ impl CallerRegistry {
             *latest_boot
         };
 
-        let earlier_callers = Caller { boot_id: 0, ..caller }..Caller { boot_id: latest_boot, ..caller };
+        let earlier_callers = CallerProcess { boot_id: 0, ..caller }..CallerProcess { boot_id: latest_boot, ..caller };
         loop {
             let mut write_ended = std::pin::pin!(self.write_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.
             write_ended.as_mut().enable();
             {
-                let running_writes = &mut self.state.lock().running_writes;
+                let running_writes = &mut self.state.lock().write_count_by_caller;
                 running_writes.retain(|caller, count| *count > 0 || !earlier_callers.contains(caller));
                 if running_writes.range(earlier_callers.clone()).next().is_none() {
                     return;
@@ -100,14 +104,14 @@ impl CallerRegistry {
     }
 }
 
-impl Drop for WriteGuard {
+impl Drop for RunningWriteGuard {
     fn drop(&mut self) {
         let has_caller_ended = {
             let mut state = self.callers.state.lock();
-            if let Some(count) = state.running_writes.get_mut(&self.caller) {
+            if let Some(count) = state.write_count_by_caller.get_mut(&self.caller) {
                 *count -= 1;
             }
-            state.has_ended(self.caller)
+            state.has_process_ended(self.caller)
         };
         // Only the writes of a process that has ended are waited for.
         if has_caller_ended {
@@ -120,16 +124,16 @@ impl RequestContext<'_> {
     /// Handles a restarted node's announcement: refuses new writes of its earlier processes, and waits for running
     /// ones.
     pub(super) async fn handle_node_restart(&self) -> Result<Reply, RegionError> {
-        let fence = self.inner.callers.fence_previous_processes(self.caller);
-        self.before_deadline("waiting for writes of earlier processes", fence).await?;
+        let fence = self.inner.caller_registry.fence_previous_processes(self.caller);
+        self.await_with_deadline("waiting for writes of earlier processes", fence).await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 
     /// Registers a write once it holds its latches. Fails if the sending process has since been replaced by a restart.
-    pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
+    pub(super) fn register_running_write(&self) -> Result<RunningWriteGuard, RegionError> {
         let serves_replaced_gateway = self.inner.planted_bug.has(Planted::ServeReplacedGateway);
-        self.inner.callers.begin(self.caller, serves_replaced_gateway).ok_or_else(|| {
-            let Caller { store, boot_id } = self.caller;
+        self.inner.caller_registry.register_running_write(self.caller, serves_replaced_gateway).ok_or_else(|| {
+            let CallerProcess { store, boot_id } = self.caller;
             let message = format!("start {boot_id} of store {store} has ended: a later one runs in its place");
             RegionError { kind: None, message }
         })
@@ -145,20 +149,24 @@ mod tests {
     #[tokio::test]
     async fn a_later_process_waits_for_writes_that_have_begun_and_keeps_the_others_out() {
         let callers = Arc::new(CallerRegistry::default());
-        let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot_id)| Caller { store, boot_id });
-        let idle = callers.begin(first, false).expect("it lives");
+        let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot_id)| CallerProcess { store, boot_id });
+        let idle = callers.register_running_write(first, false).expect("it lives");
         drop(idle);
-        let _other = callers.begin(other, false).expect("it lives");
-        let running_write = callers.begin(first, false).expect("it lives");
+        let _other = callers.register_running_write(other, false).expect("it lives");
+        let running_write = callers.register_running_write(first, false).expect("it lives");
 
         let mut fence = std::pin::pin!(callers.fence_previous_processes(second));
         assert!(poll!(fence.as_mut()).is_pending(), "it may still be carried out");
-        assert!(callers.begin(first, false).is_none() && callers.begin(second, false).is_some());
+        assert!(
+            callers.register_running_write(first, false).is_none()
+                && callers.register_running_write(second, false).is_some()
+        );
 
         drop(running_write);
         assert!(poll!(fence.as_mut()).is_ready());
         assert!(
-            callers.fence_previous_processes(second).now_or_never().is_some() && callers.begin(other, false).is_some()
+            callers.fence_previous_processes(second).now_or_never().is_some()
+                && callers.register_running_write(other, false).is_some()
         );
     }
 }

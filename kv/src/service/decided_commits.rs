@@ -33,7 +33,7 @@ impl DecidedCommits {
     }
 
     /// Returns the commits that hold the latch of one of `keys`.
-    pub(super) fn of_keys(&self, keys: &[Bytes]) -> Vec<Arc<CommitRequest>> {
+    pub(super) fn commits_of_keys(&self, keys: &[Bytes]) -> Vec<Arc<CommitRequest>> {
         let has_key = |commit: &&Arc<CommitRequest>| keys.iter().any(|key| commit.keys.binary_search(key).is_ok());
         self.0.read().iter().filter(has_key).cloned().collect()
     }

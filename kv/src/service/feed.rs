@@ -13,7 +13,7 @@ use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
 use super::{RequestContext, read::reply};
 use crate::{
     Reply,
-    feed::{FeedQuery, lock_index::LockHints, page::PageReader, range_set::RangeSet},
+    feed::{FeedQuery, lock_index::BlockingLockHints, page::PageReader, range_set::RangeSet},
     mvcc::MvccError,
     planted::Planted,
 };
@@ -31,11 +31,11 @@ const MAX_LOCK_POLLS: usize = 8;
 struct LeaderRegion {
     view: Arc<ReplicaView>,
     /// The stores of its voters, if it had no lease because it hibernates. Otherwise empty.
-    voters: Vec<u64>,
+    hibernated_voter_stores: Vec<u64>,
 }
 
 impl RequestContext<'_> {
-    pub(super) async fn feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn serve_change_feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
         let response = self.feed_response(&FeedQuery::from(request)).await?;
         let error_response = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
         Ok(reply(Body::Feed(response.unwrap_or_else(error_response))))
@@ -43,7 +43,7 @@ impl RequestContext<'_> {
 
     /// Returns the changes between the query's two timestamps, or the error that refuses one of them.
     async fn feed_response(&self, query: &FeedQuery) -> Result<Result<FeedResponse, KeyError>, RegionError> {
-        if let Err(refusal) = self.check_timestamp(query.until).await? {
+        if let Err(refusal) = self.reject_future_ts(query.until).await? {
             return Ok(Err(refusal));
         }
 
@@ -52,9 +52,9 @@ impl RequestContext<'_> {
         self.activate_feed_index().await?;
 
         // Region 0 stands for all regions that this store leads.
-        let response = match self.target.region {
-            RegionId(0) => self.store_feed(query).await,
-            _ => self.region_feed(query).await?,
+        let response = match self.region_target.region {
+            RegionId(0) => self.read_store_changes(query).await,
+            _ => self.read_region_changes(query).await?,
         };
 
         // As after any read, the safe point is checked once the snapshot has been taken.
@@ -63,47 +63,48 @@ impl RequestContext<'_> {
 
     /// Keeps the index of recent writes at its full size, and tells it how old the data is that it has not seen.
     async fn activate_feed_index(&self) -> Result<(), RegionError> {
-        let index = &self.inner.caches.feed;
+        let index = &self.inner.caches.feed_index;
         index.lock().activate(self.inner.clock.now());
         if index.lock().unknown_bounds_token().is_some() {
-            self.bound_unknown_versions().await?;
+            self.refresh_feed_ts_bound().await?;
         }
         Ok(())
     }
 
     /// Returns a fresh timestamp from PD, and tells the index of recent writes that no version unknown to it is newer.
-    pub(super) async fn bound_unknown_versions(&self) -> Result<proto::Timestamp, RegionError> {
+    pub(super) async fn refresh_feed_ts_bound(&self) -> Result<proto::Timestamp, RegionError> {
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let token = self.inner.caches.feed.lock().unknown_bounds_token();
+        let token = self.inner.caches.feed_index.lock().unknown_bounds_token();
         let fresh = self.fresh_timestamp().await?;
         if let Some(token) = token {
-            self.inner.caches.feed.lock().set_unknown_bounds(token, fresh);
+            self.inner.caches.feed_index.lock().set_unknown_bounds(token, fresh);
         }
         Ok(fresh)
     }
 
     /// Reads the request's region as its leader, which wakes the region if it hibernates.
-    async fn region_feed(&self, query: &FeedQuery) -> Result<Result<FeedResponse, MvccError>, RegionError> {
+    async fn read_region_changes(&self, query: &FeedQuery) -> Result<Result<FeedResponse, MvccError>, RegionError> {
         // The lock index is complete only once this store is known to have applied all acknowledged writes, and
         // only while it stays the leader.
         let RegionSnapshot { region, term, .. } = self.snapshot().await?;
-        let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
-        self.before_deadline("waiting for a write in flight", self.wait_for_writes(query, &ranges)).await?;
+        let ranges = RangeSet::from_iter(query.ranges.intersection_with(&region.range));
+        self.await_with_deadline("waiting for a write in flight", self.wait_for_in_flight_writes(query, &ranges))
+            .await?;
 
         // The locks are listed before the snapshot, so that a commit in between shows up in one of the two.
-        let locks = self.lock_hints(query, &ranges).await;
+        let locks = self.wait_and_get_lock_hints(query, &ranges).await;
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
         if snapshot.term != term {
             return Err(RegionError::stale_command());
         }
 
-        let pages = self.read_pages(query, &locks, &*snapshot.engine, &[&snapshot.region.range]);
+        let pages = self.read_feed_pages(query, &locks, &*snapshot.engine, &[&snapshot.region.range]);
         Ok(pages.map(|pages| FeedResponse { pages, ..FeedResponse::default() }))
     }
 
     /// Reads the regions that this store leads under a lease or in hibernation. It wakes none of them.
-    async fn store_feed(&self, query: &FeedQuery) -> Result<FeedResponse, MvccError> {
+    async fn read_store_changes(&self, query: &FeedQuery) -> Result<FeedResponse, MvccError> {
         let store = &self.inner.store;
         let mut views = store.replica_views();
         views.retain(|view| view.region.id != PD_REGION && query.ranges.overlaps(&view.region.range));
@@ -115,9 +116,11 @@ impl RequestContext<'_> {
         // The views are not of one instant, so a region and its predecessor may both be among them.
         led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
 
-        let ranges = led_regions.iter().flat_map(|leader_region| query.ranges.within(&leader_region.view.region.range));
+        let ranges = led_regions
+            .iter()
+            .flat_map(|leader_region| query.ranges.intersection_with(&leader_region.view.region.range));
         let ranges = RangeSet::from_iter(ranges);
-        let writes_ended = pin!(self.wait_for_writes(query, &ranges));
+        let writes_ended = pin!(self.wait_for_in_flight_writes(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(IN_FLIGHT_WRITE_TIMEOUT)).await {
             // Leave out the regions that still have a write in flight.
             led_regions.retain(|leader_region| {
@@ -125,7 +128,7 @@ impl RequestContext<'_> {
             });
         }
 
-        let locks = self.lock_hints(query, &ranges).await;
+        let locks = self.wait_and_get_lock_hints(query, &ranges).await;
         let mut snapshot = store.engine_snapshot();
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
@@ -136,8 +139,8 @@ impl RequestContext<'_> {
         });
 
         let regions = Vec::from_iter(led_regions.iter().map(|leader_region| &leader_region.view.region.range));
-        let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
-        for (page, LeaderRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
+        let mut pages = self.read_feed_pages(query, &locks, &*snapshot, &regions)?;
+        for (page, LeaderRegion { view, hibernated_voter_stores: voters }) in pages.iter_mut().zip(led_regions) {
             page.region_id = view.region.id.0;
             page.term = view.term.0;
             page.voters = voters;
@@ -158,17 +161,17 @@ impl RequestContext<'_> {
 
         let target = Target { region: view.region.id, epoch: view.region.epoch, term: Some(view.term) };
         if self.inner.store.leased(&target).is_some() {
-            return Some(LeaderRegion { view, voters: Vec::new() });
+            return Some(LeaderRegion { view, hibernated_voter_stores: Vec::new() });
         }
 
         // A hibernating leader has applied its whole log, and is in no joint state.
         let voters = view.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let voters = Vec::from_iter(voters.map(|peer| peer.store.0));
-        (view.asleep && !voters.is_empty()).then_some(LeaderRegion { view, voters })
+        (view.asleep && !voters.is_empty()).then_some(LeaderRegion { view, hibernated_voter_stores: voters })
     }
 
     /// Completes when `ranges` have no write in flight that may commit at or below the query's `until`.
-    async fn wait_for_writes(&self, query: &FeedQuery, ranges: &RangeSet) {
+    async fn wait_for_in_flight_writes(&self, query: &FeedQuery, ranges: &RangeSet) {
         let ranges = Vec::from_iter(ranges.iter());
         for range in &ranges {
             while let Some(write) = self.inner.concurrency.in_flight_in(range, query.until) {
@@ -178,27 +181,27 @@ impl RequestContext<'_> {
     }
 
     /// Waits briefly for the small transactions that have locks in `ranges`, and returns where locks may be left.
-    async fn lock_hints(&self, query: &FeedQuery, ranges: &RangeSet) -> LockHints {
+    async fn wait_and_get_lock_hints(&self, query: &FeedQuery, ranges: &RangeSet) -> BlockingLockHints {
         if self.inner.planted_bug.has(Planted::FeedPassesLocks) {
-            return LockHints::default();
+            return BlockingLockHints::default();
         }
 
-        let index = &self.inner.caches.feed;
+        let index = &self.inner.caches.feed_index;
         for _ in 0..MAX_LOCK_POLLS {
-            let is_blocked = index.lock().locks().blocks(query, ranges);
+            let is_blocked = index.lock().lock_index().has_blocking_lock(query, ranges);
             if !is_blocked {
                 break;
             }
             self.inner.clock.sleep(LOCK_POLL_INTERVAL).await;
         }
-        index.lock().locks().hints(query)
+        index.lock().lock_index().lock_hints(query)
     }
 
     /// Reads one page for each of the sorted `regions`. `locks` must have been taken before `snapshot`.
-    fn read_pages(
+    fn read_feed_pages(
         &self,
         query: &FeedQuery,
-        locks: &LockHints,
+        locks: &BlockingLockHints,
         snapshot: &dyn Snapshot,
         regions: &[&KeyRange],
     ) -> Result<Vec<RegionFeedPage>, MvccError> {
@@ -206,13 +209,13 @@ impl RequestContext<'_> {
             return Ok(Vec::new());
         }
 
-        let index = &self.inner.caches.feed;
+        let index = &self.inner.caches.feed_index;
         let limits = index.lock().limits();
         // The index of recent writes tells where new versions may be, so that the reader can skip the rest.
         let versions = index.lock().version_hints(query);
         let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
-        index.lock().locks().narrow_extents(reader.into_extent_scans());
+        index.lock().lock_index().narrow_lock_ranges(reader.into_scanned_lock_ranges());
         Ok(pages)
     }
 }

@@ -36,7 +36,7 @@ use raftstore::{Instant, RegionSnapshot};
 use crate::{Reply, mvcc::BypassedLocks, planted::Planted};
 
 use super::{
-    RequestContext, Service, check_keys,
+    RequestContext, Service, check_keys_in_region,
     read::{bypassed_locks, get_error_reply, reply, scan_error_reply},
 };
 
@@ -44,7 +44,7 @@ use super::{
 /// concurrent writes to later timestamps.
 const RESOLVED_TS_LAG: Duration = Duration::from_secs(1);
 /// The interval at which the timestamp for follower reads is published.
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
+const RESOLVED_TS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Counts the outcomes of follower reads since the store started.
 #[derive(Debug, Default)]
@@ -66,8 +66,8 @@ impl Service {
     /// maintains the change feed's index and the read leases. Never returns.
     pub async fn keep_resolving(self) {
         loop {
-            self.inner.clock.sleep(PUBLISH_INTERVAL).await;
-            self.inner.caches.feed.lock().expire(self.inner.clock.now());
+            self.inner.clock.sleep(RESOLVED_TS_INTERVAL).await;
+            self.inner.caches.feed_index.lock().deactivate_if_idle(self.inner.clock.now());
             self.inner.maintain_read_leases();
             self.advance_resolved_ts().await;
         }
@@ -82,14 +82,14 @@ impl Service {
         }
 
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let unknown_bounds = inner.caches.feed.lock().unknown_bounds_token();
+        let unknown_bounds = inner.caches.feed_index.lock().unknown_bounds_token();
         // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh_ts().await else { return };
         if let Some(token) = unknown_bounds {
-            inner.caches.feed.lock().set_unknown_bounds(token, now);
+            inner.caches.feed_index.lock().set_unknown_bounds(token, now);
         }
         for region in &led_regions {
-            inner.caches.feed.lock().split_zones_at(&region.range);
+            inner.caches.feed_index.lock().split_zones_at(&region.range);
         }
 
         // As in a read, `max_ts` is raised before the writes in flight are looked at.
@@ -126,17 +126,17 @@ impl RequestContext<'_> {
 
         // The row cache is no snapshot, so its values count only if the replica is still readable afterwards.
         let cached = self.read_index.map(|_| self.cached_values(&request.keys, read_ts));
-        let cached = cached.filter(|_| self.inner.store.applied(&self.target).is_some()).unwrap_or_default();
+        let cached = cached.filter(|_| self.inner.store.applied(&self.region_target).is_some()).unwrap_or_default();
         // Queue the missed keys for loading into the row cache. Their sizes are not known yet, and count as 0.
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
-        self.cache_rows(misses.map(|(key, _)| (key, 0)));
+        self.queue_rows_for_caching(misses.map(|(key, _)| (key, 0)));
 
-        check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
+        check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
         if let Err(refusal) = self.check_safe_point(read_ts).await? {
             return Ok(Some(get_error_reply(refusal)));
         }
 
-        let bypass = self.with_known_commits(bypassed_locks(request.own, request.passed.clone()));
+        let bypass = self.with_known_committed_txns(bypassed_locks(request.own, request.passed.clone()));
         match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &bypass) {
             Ok(Ok(pairs)) => {
                 Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
@@ -151,9 +151,9 @@ impl RequestContext<'_> {
     pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
         let mut response = GetResponse::default();
         // Timestamp zero accepts the replica's state however far it lags.
-        if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
-            check_keys(&snapshot.region, [key.as_ref()])?;
-            let reader = self.reader(&snapshot);
+        if let Some(snapshot) = self.inner.store.past_snapshot(&self.region_target, Timestamp::ZERO) {
+            check_keys_in_region(&snapshot.region, [key.as_ref()])?;
+            let reader = self.mvcc_reader(&snapshot);
             if let (Ok(None), Ok((commit_ts, value))) = (reader.lock(key), reader.newest_value(key)) {
                 response.commit_ts = commit_ts.0;
                 response.is_absent = value.is_none();
@@ -194,7 +194,7 @@ impl RequestContext<'_> {
     }
 
     /// Lets a read see the writes in the locks of those transactions that the caller knows to be committed.
-    pub(super) fn with_known_commits(&self, locks: BypassedLocks) -> BypassedLocks {
+    pub(super) fn with_known_committed_txns(&self, locks: BypassedLocks) -> BypassedLocks {
         let commits = self.committed_txns.iter().map(|start_ts| (Timestamp(*start_ts), Timestamp::ZERO));
         BypassedLocks { commits: commits.collect(), ..locks }
     }
@@ -204,7 +204,7 @@ impl RequestContext<'_> {
     pub(super) async fn follower_snapshot(&self, read_ts: Timestamp) -> Option<RegionSnapshot> {
         let mut snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,
-            None => self.inner.store.past_snapshot(&self.target, read_ts),
+            None => self.inner.store.past_snapshot(&self.region_target, read_ts),
         };
         match &mut snapshot {
             Some(snapshot) => self.inner.planted_bug.hide_locks(Planted::FollowerSkipsRuns, &mut snapshot.engine),
@@ -227,7 +227,7 @@ impl RequestContext<'_> {
     /// Called when a read cannot be served as a follower read. If this store may be the leader, returns `None`, and the
     /// caller serves a normal leader read. Otherwise fails with the region error that redirects the client.
     pub(super) fn fall_back_to_leader(&self) -> Result<Option<Reply>, RegionError> {
-        match self.inner.store.try_snapshot(&self.target) {
+        match self.inner.store.try_snapshot(&self.region_target) {
             Some(Err(error)) => Err(error),
             // The caller of a read at an index has a fallback of its own.
             _ if self.read_index.is_some() => Err(RegionError::server_busy("a read at a log index", 0)),

@@ -25,14 +25,19 @@ impl RequestContext<'_> {
     pub(super) async fn report_hibernated_regions(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
         let safe_point = Timestamp(request.started_before);
         let answer = |response| reply(Body::Sleepers(response));
-        if let Err(refusal) = self.check_timestamp(safe_point).await? {
+        if let Err(refusal) = self.reject_future_ts(safe_point).await? {
             return Ok(answer(SleepersResponse { error: Some(refusal), ..Default::default() }));
         }
 
         // Raising the safe point first refuses new prewrites below it. After the wait, the engine has all old locks.
-        self.inner.safe_point.raise(safe_point);
-        self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point)).await?;
-        let (replicas, mut engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
+        self.inner.safe_point_lease.raise_min_accepted_ts(safe_point);
+        self.await_with_deadline(
+            "waiting for older writes",
+            self.inner.safe_point_lease.wait_for_prewrites(safe_point),
+        )
+        .await?;
+        let (replicas, mut engine) =
+            self.await_with_deadline("looking at the replicas", self.inner.store.look()).await?;
         self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut engine);
 
         let search = Reader::new(&*engine)

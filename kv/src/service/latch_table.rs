@@ -25,7 +25,7 @@ struct State {
 /// A command's latches, held or queued for. Dropping it releases them.
 pub(super) struct LatchGuard {
     table: Arc<LatchTable>,
-    id: CommandId,
+    command_id: CommandId,
 }
 
 impl LatchTable {
@@ -37,7 +37,7 @@ impl LatchTable {
     /// Takes the latches of `keys`, after all commands that requested one of them earlier.
     pub(super) async fn acquire(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
         let bulk_keys = (keys.len() >= MIN_BULK_COMMAND_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
-        self.queue(move |latches, id| {
+        self.enqueue_and_wait(move |latches, id| {
             if bulk_keys.is_some() {
                 latches.acquire_bulk(id, bulk_keys)
             } else {
@@ -49,23 +49,23 @@ impl LatchTable {
 
     /// Takes a latch that excludes all other commands, whatever their keys.
     pub(super) async fn acquire_all(self: &Arc<Self>) -> LatchGuard {
-        self.queue(|latches, id| latches.acquire_bulk(id, None)).await
+        self.enqueue_and_wait(|latches, id| latches.acquire_bulk(id, None)).await
     }
 
     /// Returns a range of ids: all commands below it have ended, and those from its end on have not begun.
-    pub(super) fn unfinished_commands(&self) -> Range<CommandId> {
+    pub(super) fn unfinished_command_ids(&self) -> Range<CommandId> {
         let state = self.state.lock();
         state.latches.oldest_command().unwrap_or(state.next_command_id)..state.next_command_id
     }
 
     /// Registers a command, and waits for its latches unless `acquire` gets them at once.
-    async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {
+    async fn enqueue_and_wait(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {
         let (latch_guard, wakeup) = {
             let mut state = self.state.lock();
             let id = state.next_command_id;
             state.next_command_id += 1;
             // The guard exists before the wait, so that a cancelled command leaves the queues.
-            let latch_guard = LatchGuard { table: self.clone(), id };
+            let latch_guard = LatchGuard { table: self.clone(), command_id: id };
             if acquire(&mut state.latches, id) {
                 return latch_guard;
             }
@@ -84,8 +84,8 @@ impl LatchTable {
 impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut state = self.table.state.lock();
-        state.waiters.remove(&self.id);
-        for ready_id in state.latches.release(self.id) {
+        state.waiters.remove(&self.command_id);
+        for ready_id in state.latches.release(self.command_id) {
             if let Some(sender) = state.waiters.remove(&ready_id) {
                 // The send fails if the command was cancelled. Its own `LatchGuard` then releases the latches.
                 let _ = sender.send(());

@@ -12,14 +12,14 @@ use raftstore::RegionSnapshot;
 
 use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 
-use super::{RequestContext, check_keys, read::reply};
+use super::{RequestContext, check_keys_in_region, read::reply};
 
 impl RequestContext<'_> {
     /// Writes the sorted rows of a bulk load as versions at one timestamp, without locks.
-    pub(super) async fn load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn bulk_load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
         let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
-        if let Err(refusal) = self.check_timestamp(ts).await? {
+        if let Err(refusal) = self.reject_future_ts(ts).await? {
             return answer(Some(refusal));
         }
 
@@ -31,18 +31,18 @@ impl RequestContext<'_> {
             return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
 
-        self.throttle(request.run.len()).await;
+        self.throttle_write(request.run.len()).await;
 
         // Make garbage collection wait for this load. Otherwise a delayed load could bring back rows that were deleted
         // and collected in the meantime.
-        let prewrite_guard = self.inner.safe_point.begin_write(ts);
+        let prewrite_guard = self.inner.safe_point_lease.register_prewrite(ts);
         let snapshot = self.snapshot().await?;
-        check_keys(&snapshot.region, [first, last])?;
+        check_keys_in_region(&snapshot.region, [first, last])?;
         if let Err(refusal) = self.check_safe_point(ts).await? {
             return answer(Some(refusal));
         }
 
-        let batch = match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
+        let batch = match self.build_bulk_load_batch(&snapshot, &request, &run, [first, last]) {
             Ok(batch) => batch,
             Err(refusal) => return answer(Some(refusal)),
         };
@@ -51,20 +51,20 @@ impl RequestContext<'_> {
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
         self.wait_for_grace_period(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
+        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
         // The zero byte makes the range's exclusive end the key just after `last`.
         let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
         self.wait_for_read_leases_in(&range).await?;
 
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
-        let recent_write = self.recent_write(&snapshot, None);
+        let recent_write = self.recent_write_guard(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, latch_guard))).await?;
         answer(None)
     }
 
     /// Checks a load, and returns its batch: an SST file to ingest, or plain puts. `ends` are its first and last
     /// key.
-    fn evaluate_load(
+    fn build_bulk_load_batch(
         &self,
         snapshot: &RegionSnapshot,
         request: &LoadRequest,
@@ -73,7 +73,7 @@ impl RequestContext<'_> {
     ) -> Result<Batch, KeyError> {
         let ts = Timestamp(request.ts);
         if request.distinct
-            && let Some(refusal) = load::check_distinct(&self.reader(snapshot), run, ts)?
+            && let Some(refusal) = load::check_distinct(&self.mvcc_reader(snapshot), run, ts)?
         {
             return Err(refusal);
         }

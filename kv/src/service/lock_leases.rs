@@ -4,7 +4,7 @@
 //! commit timestamp is chosen. Without a lease that takes a two-phase commit, with a check between its phases.
 //!
 //! ```text
-//!   client       sends a lock request or a check ├──────────── LOCK_LEASE ────────────┤
+//!   client       sends a lock request or a check ├─────── LOCK_LEASE_DURATION ────────┤
 //!   prewrite                                        chooses its timestamp in this time, or falls back to two phases
 //!   new leader                       takes over ├───── grace period: no row lock, no prewrite ─────┤
 //! ```
@@ -33,10 +33,10 @@ use crate::{
 };
 
 /// Maximum number of handovers that a store remembers. A forgotten one costs its region a full grace period.
-const MAX_HANDOVERS: usize = 1024;
+const MAX_LEASE_HANDOVERS: usize = 1024;
 
 /// The time at which all leases end that other stores have granted on `range` before the leadership `scope`.
-struct Handover {
+struct LeaseHandover {
     scope: LockScope,
     range: KeyRange,
     leases_end: Instant,
@@ -44,22 +44,22 @@ struct Handover {
 
 /// The recent handovers of regions to this store.
 #[derive(Default)]
-pub(super) struct Handovers {
-    recent: Mutex<VecDeque<Handover>>,
+pub(super) struct LeaseHandovers {
+    recent: Mutex<VecDeque<LeaseHandover>>,
     handover_arrived: Notify,
 }
 
-impl Handovers {
-    fn record(&self, handover: Handover) {
+impl LeaseHandovers {
+    fn record(&self, handover: LeaseHandover) {
         let mut recent = self.recent.lock();
-        recent.truncate(MAX_HANDOVERS - 1);
+        recent.truncate(MAX_LEASE_HANDOVERS - 1);
         recent.push_front(handover);
         self.handover_arrived.notify_waiters();
     }
 
     fn leases_end(&self, region: &Region, term: Term) -> Option<Instant> {
         let scope = LockScope { region: region.id, term };
-        let is_match = |handover: &&Handover| handover.scope == scope && handover.range.covers(&region.range);
+        let is_match = |handover: &&LeaseHandover| handover.scope == scope && handover.range.covers(&region.range);
         self.recent.lock().iter().find(is_match).map(|handover| handover.leases_end)
     }
 }
@@ -77,8 +77,8 @@ impl Service {
         let scope = LockScope { region: child.id, term: Term(raftstore::keys::INITIAL.term.0 + 1) };
         let locks = &self.inner.row_locks;
         let leases_end = self.grace_period_end(parent, term);
-        locks.split(LockScope { region: parent.id, term }, scope);
-        locks.handovers.record(Handover { scope, range: child.range.clone(), leases_end });
+        locks.record_region_split(LockScope { region: parent.id, term }, scope);
+        locks.lease_handovers.record(LeaseHandover { scope, range: child.range.clone(), leases_end });
     }
 
     /// Returns the message that shortens the next leader's grace period. This store must have led `region` in `term`,
@@ -106,7 +106,7 @@ impl Inner {
         // A handover tells when the predecessors' leases really end, which may shorten the wait after an election.
         let election_end = tenure.elected_at.map(|elected_at| elected_at + GRACE_PERIOD).filter(|end| *end > now);
         let election_end =
-            election_end.map(|end| end.min(self.row_locks.handovers.leases_end(region, term).unwrap_or(end)));
+            election_end.map(|end| end.min(self.row_locks.lease_handovers.leases_end(region, term).unwrap_or(end)));
 
         let merge = tenure.last_merge.filter(|(merged_at, keys)| *merged_at + GRACE_PERIOD > now && is_affected(keys));
         let merge_end = merge.map(|(merged_at, _)| merged_at + GRACE_PERIOD);
@@ -114,8 +114,8 @@ impl Inner {
     }
 
     /// Returns this store's monotonic time, or `None` while its process has no id.
-    pub(super) fn store_time(&self) -> Option<StoreTime> {
-        let process_id = self.concurrency.newest_reads().read_counter()?.life;
+    pub(super) fn monotonic_store_time(&self) -> Option<StoreTime> {
+        let process_id = self.concurrency.newest_read_tracker().read_counter()?.life;
         Some(StoreTime { process_id, micros: self.clock.now().0.as_micros() as u64 })
     }
 }
@@ -131,7 +131,7 @@ impl RequestContext<'_> {
         let is_affected = |range: &KeyRange| keys.iter().any(|key| range.contains(key));
         loop {
             // Listen before the check, so that a handover that arrives in between is not missed.
-            let handover = pin!(inner.row_locks.handovers.handover_arrived.notified());
+            let handover = pin!(inner.row_locks.lease_handovers.handover_arrived.notified());
             let remaining =
                 inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
             if remaining.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {
@@ -140,7 +140,8 @@ impl RequestContext<'_> {
 
             // A timer may round a very short pause down to none.
             let timer = inner.clock.sleep(remaining.max(Duration::from_millis(1)));
-            self.before_deadline("waiting for the lock leases of the previous leader", select(handover, timer)).await?;
+            self.await_with_deadline("waiting for the lock leases of the previous leader", select(handover, timer))
+                .await?;
         }
     }
 
@@ -153,16 +154,16 @@ impl RequestContext<'_> {
     pub(super) fn is_before_lease_end(&self, lease_end: Option<StoreTime>) -> bool {
         let is_before =
             |(now, end): (StoreTime, StoreTime)| now.process_id == end.process_id && now.micros < end.micros;
-        self.inner.store_time().zip(lease_end).is_some_and(is_before)
+        self.inner.monotonic_store_time().zip(lease_end).is_some_and(is_before)
             || self.inner.planted_bug.has(Planted::CommitPastLockLease)
     }
 
     /// Records when the previous leader's leases end, which shortens this store's wait after a leader transfer.
-    pub(super) fn accept_handover(
+    pub(super) fn record_lease_handover(
         &self,
         LockLeaseHandover { region_id, term, range, remaining_us }: LockLeaseHandover,
     ) {
-        self.inner.row_locks.handovers.record(Handover {
+        self.inner.row_locks.lease_handovers.record(LeaseHandover {
             scope: LockScope { region: RegionId(region_id), term: Term(term) },
             range: range.unwrap_or_default().into(),
             leases_end: self.inner.clock.now() + Duration::from_micros(remaining_us).min(GRACE_PERIOD),

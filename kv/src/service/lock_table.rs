@@ -27,11 +27,11 @@ use crate::{
 pub(super) struct RowLockTable {
     state: Mutex<State>,
     /// The number of locked rows. It is usually zero, which lets writes skip the mutex.
-    count: AtomicUsize,
+    locked_row_count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
     is_reporting_waits: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
-    pub(super) handovers: super::lock_leases::Handovers,
+    pub(super) lease_handovers: super::lock_leases::LeaseHandovers,
     pub(super) durable_lock_regions: super::locking::DurableLockRegions,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -69,8 +69,8 @@ pub(super) enum LockAttempt {
     Full,
     /// The request must be repeated later, because the region's row locks are being drained for a leader transfer.
     Gated,
-    /// Another transaction has a conflicting lock on the row, as part of a group of merged shared locks (`LockPack`).
-    /// The caller must wait for the lock on this synthetic key, which stands for the group.
+    /// Another transaction has a conflicting lock on the row, as part of a group of merged shared locks
+    /// (`SharedLockPack`). The caller must wait for the lock on this synthetic key, which stands for the group.
     Packed(Bytes),
 }
 
@@ -84,7 +84,7 @@ pub(super) struct LockWaiter {
 }
 
 /// Row locks to release once their transaction's proposal is applied.
-pub(super) struct ReleaseOnApply {
+pub(super) struct LocksToReleaseOnApply {
     table: Arc<RowLockTable>,
     owner: Timestamp,
     keys: Vec<Bytes>,
@@ -94,10 +94,10 @@ impl RowLockTable {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawner: Arc<dyn Spawn>) -> Arc<Self> {
         Arc::new(RowLockTable {
             state: Mutex::default(),
-            count: AtomicUsize::new(0),
+            locked_row_count: AtomicUsize::new(0),
             is_reporting_waits: AtomicBool::new(false),
             wait_counts: Default::default(),
-            handovers: Default::default(),
+            lease_handovers: Default::default(),
             durable_lock_regions: Default::default(),
             pd,
             clock,
@@ -118,12 +118,17 @@ impl RowLockTable {
             }
         }
 
-        self.count.store(state.locks.len(), Ordering::SeqCst);
+        self.locked_row_count.store(state.locks.len(), Ordering::SeqCst);
         result
     }
 
     /// Requests the lock of a row, and queues the request if it has to wait.
-    pub(super) fn claim(self: &Arc<Self>, key: &Bytes, scope: LockScope, request: LockRequest) -> LockAttempt {
+    pub(super) fn acquire_or_enqueue(
+        self: &Arc<Self>,
+        key: &Bytes,
+        scope: LockScope,
+        request: LockRequest,
+    ) -> LockAttempt {
         let now = self.clock.now();
         let waiter_key = (request.owner, key.clone());
         let attempt = self.update_and_wake(|state, grants| {
@@ -154,7 +159,7 @@ impl RowLockTable {
 
         // The new wait may close a cycle, so the deadlock detector must hear of it.
         if let LockAttempt::Waits(_) = attempt {
-            self.report_waits();
+            self.start_wait_reporter();
         }
         attempt
     }
@@ -171,22 +176,22 @@ impl RowLockTable {
     /// One step in draining a region's row locks for a leader transfer. Blocks new locks for transactions that are
     /// younger than all current lock owners. Returns `true` if the region has no owners left; then it blocks all new
     /// locks.
-    pub(super) fn advance_drain(&self, region: RegionId, range: &KeyRange) -> bool {
+    pub(super) fn advance_lock_drain(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
         state.draining_regions.insert(region, youngest.unwrap_or(Timestamp::ZERO));
         youngest.is_none()
     }
 
-    pub(super) fn end_drain(&self, region: RegionId) {
+    pub(super) fn end_lock_drain(&self, region: RegionId) {
         self.state.lock().draining_regions.remove(&region);
     }
 
     /// Transfers the in-memory row lock from `claimant` to the owner of `stored_lock`, a lock that turns out to be
-    /// stored for the row. The transferred lock expires after `patience`.
-    pub(super) fn transfer_lock_to(&self, stored_lock: &Lock, key: &Bytes, claimant: Timestamp, patience: Duration) {
+    /// stored for the row. The transferred lock expires after `lock_ttl`.
+    pub(super) fn transfer_lock_to(&self, stored_lock: &Lock, key: &Bytes, claimant: Timestamp, lock_ttl: Duration) {
         let holder = (stored_lock.start_ts, stored_lock.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
-        let until = self.clock.now() + patience;
+        let until = self.clock.now() + lock_ttl;
         self.update_and_wake(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }
 
@@ -211,13 +216,13 @@ impl RowLockTable {
             Some(id)
         })?;
 
-        self.report_waits();
+        self.start_wait_reporter();
         Some(WaitEdgeGuard(LockWaiter { table: self.clone(), waiter_key, id, wake_receiver }))
     }
 
     /// Releases the owner's locks on `keys`, and cancels its waits for them.
     pub(super) fn release(&self, owner: Timestamp, keys: &[Bytes]) {
-        if self.count.load(Ordering::SeqCst) == 0 {
+        if self.locked_row_count.load(Ordering::SeqCst) == 0 {
             return;
         }
         self.update_and_wake(|state, grants| {
@@ -237,7 +242,13 @@ impl RowLockTable {
 
     /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
     /// synthetic key for the merged lock, followed by the rows.
-    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, grant_scope: LockScope) -> bool {
+    pub(super) fn pack_shared_locks(
+        &self,
+        owner: Timestamp,
+        keys: &[Bytes],
+        mode: RowLockMode,
+        grant_scope: LockScope,
+    ) -> bool {
         let now = self.clock.now();
         let Some(anchor_and_rows) = keys.split_first() else { return false };
         self.update_and_wake(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
@@ -249,9 +260,13 @@ impl RowLockTable {
 
     /// Returns a handle with which to release the owner's locks on `keys` once its write is applied. Returns `None` if
     /// the store has no row locks at all.
-    pub(super) fn release_on_apply(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
-        let has_locks = self.count.load(Ordering::SeqCst) > 0;
-        has_locks.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
+    pub(super) fn release_on_apply(
+        self: &Arc<Self>,
+        owner: Timestamp,
+        keys: &[Bytes],
+    ) -> Option<LocksToReleaseOnApply> {
+        let has_locks = self.locked_row_count.load(Ordering::SeqCst) > 0;
+        has_locks.then(|| LocksToReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
     }
 
     /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a
@@ -274,14 +289,14 @@ impl RowLockTable {
     }
 
     /// Returns another transaction whose lock on `key` conflicts with `mode`.
-    pub(super) fn blocker(
+    pub(super) fn blocking_txn(
         &self,
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
         scope: LockScope,
     ) -> Option<Timestamp> {
-        if self.count.load(Ordering::SeqCst) == 0 {
+        if self.locked_row_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
         self.state.lock().locks.blocker(key, owner, mode, scope, self.clock.now())
@@ -289,7 +304,7 @@ impl RowLockTable {
 
     /// Returns whether the owner holds the locks on `keys` now. Unlike `has_held_continuously`, it does not check that
     /// they were held without interruption.
-    pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
+    pub(super) fn holds_locks_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
         keys.iter().all(|key| state.locks.holds_now(key, owner, scope, now))
@@ -312,11 +327,11 @@ impl RowLockTable {
 
     /// Records a region split, so that row locks granted in `parent` can be verified in `child`. See
     /// [`RowLocks::split`].
-    pub(super) fn split(&self, parent: LockScope, child: LockScope) {
+    pub(super) fn record_region_split(&self, parent: LockScope, child: LockScope) {
         self.state.lock().locks.split(parent, child);
     }
 
-    pub(super) fn list(&self, limit: usize) -> Vec<wire::RowLockStatus> {
+    pub(super) fn list_locks(&self, limit: usize) -> Vec<wire::RowLockStatus> {
         let now = self.clock.now();
         self.update_and_wake(|state, _| {
             state.locks.sweep(now);
@@ -324,7 +339,7 @@ impl RowLockTable {
         })
     }
 
-    pub(super) fn waits(&self) -> Vec<WaitEdge> {
+    pub(super) fn wait_edges(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
         self.update_and_wake(|state, _| {
             state.locks.sweep(now);
@@ -341,7 +356,7 @@ impl RowLockTable {
     }
 
     /// Starts a task, unless one is running, that reports the waits to PD for as long as there are any.
-    fn report_waits(self: &Arc<Self>) {
+    fn start_wait_reporter(self: &Arc<Self>) {
         if self.is_reporting_waits.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -363,7 +378,7 @@ impl RowLockTable {
                     continue;
                 }
 
-                match table.pd.report_waits(waits).await {
+                match table.pd.start_wait_reporter(waits).await {
                     Ok(deadlocks) => {
                         for deadlock in deadlocks {
                             table.resolve_deadlock(deadlock);
@@ -454,7 +469,7 @@ impl Drop for LockWaiter {
     }
 }
 
-impl ReleaseOnApply {
+impl LocksToReleaseOnApply {
     /// Releases the locks. Call it once the proposal is applied.
     pub(super) fn release(self) {
         self.table.release(self.owner, &self.keys);

@@ -49,7 +49,7 @@ use crate::{
 };
 
 use super::{
-    RequestContext, check_keys,
+    RequestContext, check_keys_in_region,
     lock_table::{LockAttempt, WakeReason},
     read::reply,
 };
@@ -63,7 +63,7 @@ const MAX_LISTED_LOCKS: usize = 10_000;
 const MAX_AWAITED_TXNS: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
-const PREWRITE_WAIT: Duration = Duration::from_millis(50);
+const MAX_WAIT_FOR_PREWRITE: Duration = Duration::from_millis(50);
 /// The TTL of a row lock that the store takes on behalf of a large transaction, after a waiter has found that
 /// transaction's prewritten lock. During this time, the waiter's client checks whether the transaction is alive.
 const SPILLED_ROW_LOCK_TTL: Duration = Duration::from_secs(2);
@@ -107,14 +107,14 @@ impl RequestContext<'_> {
     pub(super) async fn lock_rows(&self, mut request: LockRowsRequest) -> Result<Reply, RegionError> {
         let response = match request.limit {
             0 => self.lock_and_read(&mut request).await?,
-            _ => Box::pin(self.lock_first_free(&mut request)).await?,
+            _ => Box::pin(self.lock_first_unlocked_rows(&mut request)).await?,
         };
         Ok(reply(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
     }
 
     /// Locks the first `request.limit` rows that are free and exist. Each step tries only as many keys as rows are
     /// missing, so no further row is locked even for a moment.
-    async fn lock_first_free(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
+    async fn lock_first_unlocked_rows(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
         let mut candidates = std::mem::take(&mut request.keys).into_iter().take(MAX_LOCK_KEYS);
         let mut response = LockRowsResponse::default();
         let mut missing = request.limit as usize;
@@ -148,7 +148,7 @@ impl RequestContext<'_> {
     /// Takes the row lock of each requested key in order, and returns the rows' newest versions. If a lock is not
     /// granted in time, the response tells the client to ask again.
     async fn lock_and_read(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
-        if let Err(refusal) = self.check_timestamp(Timestamp(request.start_ts)).await? {
+        if let Err(refusal) = self.reject_future_ts(Timestamp(request.start_ts)).await? {
             return Ok(error_response(refusal));
         }
         let keys = &request.keys;
@@ -162,9 +162,9 @@ impl RequestContext<'_> {
         // requester has prewritten, and those without a committed row.
         let (scope, own_keys, mut unlocked) = {
             let snapshot = self.snapshot().await?;
-            check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
+            check_keys_in_region(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             self.wait_for_grace_period(&snapshot, keys).await?;
-            self.look_for_durable_locks(&snapshot);
+            self.detect_durable_locks(&snapshot);
             match (self.own_prewritten_keys(&snapshot, request), self.uncommitted_rows(&snapshot, request)) {
                 (Ok(own_keys), Ok(absent_rows)) => (lock_scope_of(&snapshot), own_keys, absent_rows),
                 (Err(fault), _) | (_, Err(fault)) => return Ok(error_response(fault.into())),
@@ -177,7 +177,7 @@ impl RequestContext<'_> {
             let outcome = if own_keys.contains(key) {
                 // The requester's own prewrite locks the row, but may not have excluded KEY SHARE locks.
                 let has_key_share_holder = request.mode() >= RowLockMode::Update
-                    && self.inner.row_locks.blocker(key, owner, request.mode(), scope).is_some();
+                    && self.inner.row_locks.blocking_txn(key, owner, request.mode(), scope).is_some();
                 if !has_key_share_holder {
                     continue;
                 }
@@ -185,8 +185,8 @@ impl RequestContext<'_> {
             } else if unlocked.contains_key(key) {
                 continue;
             } else {
-                let patience = if ends_early { Duration::ZERO } else { MAX_LOCK_WAIT };
-                self.acquire_row_lock(key, scope, request, patience).await?
+                let max_wait = if ends_early { Duration::ZERO } else { MAX_LOCK_WAIT };
+                self.acquire_row_lock(key, scope, request, max_wait).await?
             };
 
             match outcome {
@@ -232,8 +232,8 @@ impl RequestContext<'_> {
                 self.inner.row_locks.start_lease(Timestamp(request.start_ts));
             }
             // Commits that are durable, but not yet applied here, need not be waited for: their locks have the values.
-            let decided_commits = self.inner.caches.decided_commits.of_keys(&request.keys);
-            let (key, lock) = match self.read_locked(request, unlocked, own_keys, &decided_commits).await? {
+            let decided_commits = self.inner.caches.decided_commits.commits_of_keys(&request.keys);
+            let (key, lock) = match self.read_locked_rows(request, unlocked, own_keys, &decided_commits).await? {
                 Ok(response) => return Ok(response),
                 Err(conflict) => conflict,
             };
@@ -242,7 +242,7 @@ impl RequestContext<'_> {
             let conflict = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && last_conflict != conflict;
             let error = if waits {
-                match self.acquire_row_lock(&key, scope, request, PREWRITE_WAIT).await? {
+                match self.acquire_row_lock(&key, scope, request, MAX_WAIT_FOR_PREWRITE).await? {
                     RowLockOutcome::Held => {
                         last_conflict = conflict;
                         continue;
@@ -266,7 +266,7 @@ impl RequestContext<'_> {
     ) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own_keys = BTreeSet::new();
         if request.spilled {
-            let reader = self.reader(snapshot);
+            let reader = self.mvcc_reader(snapshot);
             for key in &request.keys {
                 if reader.lock(key)?.is_some_and(|lock| lock.start_ts.0 == request.start_ts) {
                     own_keys.insert(key.clone());
@@ -294,16 +294,16 @@ impl RequestContext<'_> {
         }
 
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
-            if self.inner.row_locks.blocker(key, owner, request.mode(), lock_scope_of(snapshot)).is_none() {
+            if self.inner.row_locks.blocking_txn(key, owner, request.mode(), lock_scope_of(snapshot)).is_none() {
                 continue;
             }
 
             let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
-            let reader = self.reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
+            let reader = self.mvcc_reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
             let (commit_ts, value) = reader.newest_value(key)?;
             if value.is_none() && reader.lock(key)?.is_none() {
                 let row = LockedRow { commit_ts: commit_ts.0, ..Default::default() };
-                rows.insert(key.clone(), with_row_end(row, &reader, key, request.snapshot_ts)?);
+                rows.insert(key.clone(), with_delete_or_move_info(row, &reader, key, request.snapshot_ts)?);
             } else if request.snapshot_ts == 0 && request.keys.len() == 1 {
                 request.snapshot_ts = commit_ts.0;
             }
@@ -322,7 +322,8 @@ impl RequestContext<'_> {
         let row_locks = &self.inner.row_locks;
         let owner = Timestamp(request.start_ts);
         let outcome = self.acquire_row_lock(key, scope, request, MAX_LOCK_WAIT).await?;
-        let (RowLockOutcome::Held, Some(sharer)) = (&outcome, row_locks.blocker(key, owner, request.mode(), scope))
+        let (RowLockOutcome::Held, Some(sharer)) =
+            (&outcome, row_locks.blocking_txn(key, owner, request.mode(), scope))
         else {
             return Ok(outcome);
         };
@@ -346,22 +347,22 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Requests a row lock, and waits for it for at most `patience`. If the row is in another transaction's `LockPack`
-    /// (many shared locks held as one), waits for that pack instead.
+    /// Requests a row lock, and waits for it for at most `max_wait`. If the row is in another transaction's
+    /// `SharedLockPack` (many shared locks held as one), waits for that pack instead.
     async fn acquire_row_lock(
         &self,
         key: &Bytes,
         scope: LockScope,
         request: &LockRowsRequest,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
         let anchor = match self.request_row_lock(key, scope, request) {
             LockAttempt::Packed(anchor) => anchor,
-            attempt => return self.wait_for_grant(attempt, key, request, patience).await,
+            attempt => return self.wait_for_grant(attempt, key, request, max_wait).await,
         };
 
         // The pack's anchor is locked only to wait for the pack's end. The row itself must then be requested again.
-        let outcome = self.wait_for_grant(self.request_row_lock(&anchor, scope, request), key, request, patience).await;
+        let outcome = self.wait_for_grant(self.request_row_lock(&anchor, scope, request), key, request, max_wait).await;
         self.inner.row_locks.release(Timestamp(request.start_ts), &[anchor]);
         if matches!(outcome, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { outcome }
     }
@@ -378,17 +379,17 @@ impl RequestContext<'_> {
             twin: Timestamp(request.twin),
             downgrades: request.downgrades,
         };
-        row_locks.claim(key, scope, claim)
+        row_locks.acquire_or_enqueue(key, scope, claim)
     }
 
     /// Turns a lock attempt into an outcome. If the request is queued, follows its policy: gives up (NOWAIT, SKIP
-    /// LOCKED), or waits for at most `patience`.
+    /// LOCKED), or waits for at most `max_wait`.
     async fn wait_for_grant(
         &self,
         attempt: LockAttempt,
         key: &Bytes,
         request: &LockRowsRequest,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
         let clock = &self.inner.clock;
         let mut lock_wait = match attempt {
@@ -424,7 +425,7 @@ impl RequestContext<'_> {
         // down.
         let started_at = clock.now();
         let counts = &self.inner.row_locks.wait_counts;
-        let slice = (self.deadline.since(started_at) / 2).min(patience);
+        let slice = (self.deadline.since(started_at) / 2).min(max_wait);
         let wakeup = pin!(lock_wait.wait_for_wakeup());
         let outcome = select(wakeup, clock.sleep(slice)).await;
         counts.waited_us.fetch_add(clock.now().since(started_at).as_micros() as u64, Ordering::Relaxed);
@@ -447,7 +448,7 @@ impl RequestContext<'_> {
     ///
     /// It does not wait for `decided_commits`. They had the latches of their keys after the row locks were granted, so
     /// no other write of those keys can be in flight that the locks forbid.
-    async fn read_locked(
+    async fn read_locked_rows(
         &self,
         request: &LockRowsRequest,
         unlocked: &BTreeMap<Bytes, LockedRow>,
@@ -462,15 +463,15 @@ impl RequestContext<'_> {
         }
 
         let latch_guard =
-            self.before_deadline("waiting for latches", self.inner.latches.acquire(&keys_to_latch)).await?;
+            self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&keys_to_latch)).await?;
         let snapshot = self.snapshot().await?;
 
         // If the term has changed, another store may have led in between, and the row locks are void.
         let row_locked_keys: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
-        if !self.inner.row_locks.holds_now(&row_locked_keys, owner, lock_scope_of(&snapshot)) {
+        if !self.inner.row_locks.holds_locks_now(&row_locked_keys, owner, lock_scope_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
-        check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
+        check_keys_in_region(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
 
         // Prepared transactions keep their row locks in the engine, so look there too. The row cache is used only if
         // all keys are latched.
@@ -478,17 +479,17 @@ impl RequestContext<'_> {
             (Err(fault), _) => Err(fault),
             (Ok(Some(conflict)), _) => Ok(Err(conflict)),
             (Ok(None), []) => read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked, &[]),
-            (Ok(None), _) => read_rows(&self.reader(&snapshot), request, unlocked, decided_commits),
+            (Ok(None), _) => read_rows(&self.mvcc_reader(&snapshot), request, unlocked, decided_commits),
         };
         let rows = match read {
             Ok(Ok(rows)) => rows,
             // Passing the row lock to the writer is only safe under the latch, so read again with all latches.
             Ok(Err(_)) if !decided_commits.is_empty() => {
                 drop(latch_guard);
-                return Box::pin(self.read_locked(request, unlocked, own_keys, &[])).await;
+                return Box::pin(self.read_locked_rows(request, unlocked, own_keys, &[])).await;
             }
             Ok(Err((key, lock))) => {
-                self.yield_to_writer(request, &key, &lock);
+                self.transfer_lock_to_prewriter(request, &key, &lock);
                 return Ok(Err((key, lock)));
             }
             Err(fault) => return Ok(Ok(error_response(fault.into()))),
@@ -496,8 +497,8 @@ impl RequestContext<'_> {
         drop(latch_guard);
 
         let existing_rows = request.keys.iter().zip(&rows).filter(|(_, row)| row.exists);
-        self.cache_rows(existing_rows.map(|(key, row)| (key, row.value.len())));
-        self.release_unwanted_locks(request, &rows);
+        self.queue_rows_for_caching(existing_rows.map(|(key, row)| (key, row.value.len())));
+        self.release_probe_and_absent_locks(request, &rows);
 
         let LockScope { region, term } = lock_scope_of(&snapshot);
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
@@ -506,14 +507,16 @@ impl RequestContext<'_> {
     /// Gives the row lock of `key` to the transaction that has prewritten the row, so that the request queues behind
     /// it. The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the
     /// request.
-    fn yield_to_writer(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
+    fn transfer_lock_to_prewriter(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
         let owner = Timestamp(request.start_ts);
         match (&lock.spilled, request.policy()) {
             (Some(_), _) => {
                 self.inner.row_locks.transfer_lock_to(lock, key, owner, SPILLED_ROW_LOCK_TTL);
                 self.release_locks_after(request, key);
             }
-            (None, RowLockPolicy::Wait) => self.inner.row_locks.transfer_lock_to(lock, key, owner, PREWRITE_WAIT),
+            (None, RowLockPolicy::Wait) => {
+                self.inner.row_locks.transfer_lock_to(lock, key, owner, MAX_WAIT_FOR_PREWRITE)
+            }
             // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
             // lock and retries, and the retry would be refused if the row lock had gone to the writer.
             (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
@@ -522,7 +525,7 @@ impl RequestContext<'_> {
 
     /// Releases the locks that the request has taken only to read `rows`: those of a probe, and those of absent rows
     /// that it did not ask to lock. Locks that the transaction had before stay.
-    fn release_unwanted_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
+    fn release_probe_and_absent_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
         let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
             let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);
             !is_wanted && !row.skipped && request.held.binary_search(key).is_err()
@@ -535,7 +538,7 @@ impl RequestContext<'_> {
 
     /// Serves the requests about row locks that take no new ones. The response's `held` is false only if a check
     /// or a packing has failed.
-    pub(super) async fn row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn serve_row_locks_request(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
         let answer = |is_held| Ok(reply(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
         let owner = Timestamp(request.start_ts);
         match request.action() {
@@ -543,28 +546,33 @@ impl RequestContext<'_> {
                 // The releasing transaction may have read these rows, so their next writer must commit after it. To
                 // ensure that, treat the release as a latest-version read of each row (`newest.rs`).
                 for key in &request.keys {
-                    self.inner.concurrency.newest_reads().record_read(key);
+                    self.inner.concurrency.newest_read_tracker().record_read(key);
                 }
                 if self.inner.row_locks.has_packs(owner) {
-                    self.inner.concurrency.newest_reads().record_read_of_all();
+                    self.inner.concurrency.newest_read_tracker().record_read_of_all_keys();
                 }
                 self.inner.row_locks.release(owner, &request.keys);
             }
             RowLocksAction::Pack => {
                 let grant_scope = request.granted.unwrap_or_default().into();
-                return answer(self.inner.row_locks.pack(owner, &request.keys, request.mode(), grant_scope));
+                return answer(self.inner.row_locks.pack_shared_locks(
+                    owner,
+                    &request.keys,
+                    request.mode(),
+                    grant_scope,
+                ));
             }
             RowLocksAction::Downgrade => {
                 self.inner.row_locks.downgrade(owner, &request.keys, request.mode(), request.downgrades)
             }
             RowLocksAction::List => {
-                let locks = self.inner.row_locks.list(MAX_LISTED_LOCKS);
+                let locks = self.inner.row_locks.list_locks(MAX_LISTED_LOCKS);
                 return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
                 if let Some(handover) = request.handover {
-                    self.accept_handover(handover);
+                    self.record_lease_handover(handover);
                 }
                 let ttl = Duration::from_millis(request.ttl_ms).min(MAX_LOCK_TTL);
                 self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
@@ -573,7 +581,7 @@ impl RequestContext<'_> {
                 // The lease begins before the snapshot, so that a handover of the region cannot miss it.
                 self.inner.row_locks.start_lease(owner);
                 let snapshot = self.snapshot().await?;
-                check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
+                check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
 
                 // A lock granted in another term does not count: another transaction may have held the row in between.
                 let grant_scope = request.granted.unwrap_or_default().into();
@@ -637,7 +645,7 @@ fn read_rows(
 
         let lock = reader.lock(key)?;
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
-            // A write that ends the row is left to become a version, from which `with_row_end` reports it.
+            // A write that ends the row is left to become a version, from which `with_delete_or_move_info` reports it.
             let keeps_row = lock.kind == WriteKind::Put && lock.row_end.is_none();
             let Some(commit) = decided_commits.iter().find(|commit| commit.start_ts == lock.start_ts.0 && keeps_row)
             else {
@@ -650,7 +658,7 @@ fn read_rows(
                 commit_ts: commit.commit_ts,
                 ..Default::default()
             };
-            rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
+            rows.push(with_delete_or_move_info(row, reader, key, request.snapshot_ts)?);
             continue;
         }
 
@@ -669,14 +677,19 @@ fn read_rows(
         let value = value.unwrap_or_default();
         let row =
             LockedRow { exists, value, commit_ts: commit_ts.0, own: is_own, own_generation, ..Default::default() };
-        rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
+        rows.push(with_delete_or_move_info(row, reader, key, request.snapshot_ts)?);
     }
     Ok(Ok(rows))
 }
 
 /// Checks whether the row that was under `key` at `snapshot_ts` has since been deleted or given a new key. If so,
 /// records how and when in `row.row_end` and `row.ended_ts`.
-fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
+fn with_delete_or_move_info(
+    mut row: LockedRow,
+    reader: &Reader<'_>,
+    key: &[u8],
+    snapshot_ts: u64,
+) -> Result<LockedRow, MvccError> {
     let has_newer_version = snapshot_ts != 0 && snapshot_ts < row.commit_ts;
     if has_newer_version && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))? {
         row.ended_ts = ended_ts.0;

@@ -79,7 +79,7 @@ use crate::{
     row_locks::WaitEdge,
 };
 use caches::Caches;
-use callers::{Caller, CallerRegistry};
+use callers::{CallerProcess, CallerRegistry};
 use latch_table::LatchTable;
 use lock_table::RowLockTable;
 use pd_time::PdTimeEstimator;
@@ -87,7 +87,7 @@ use safe_point::SafePointLease;
 use throttle::WriteThrottle;
 
 pub use self::caches::cached_read::CachedReadCounts;
-pub(crate) use self::caches::read_leases::READ_LEASE;
+pub(crate) use self::caches::read_leases::READ_LEASE_DURATION;
 pub use self::caches::read_leases::ReadLeaseLimits;
 pub use follower_read::FollowerReads;
 pub use locking::LockWaitCounts;
@@ -101,9 +101,9 @@ const BUSY_BACKOFF_MS: u64 = 20;
 /// bounded because this replica may be cut off from its group, and the client should then ask another.
 const ELECTION_OR_MERGE_WAIT: Duration = Duration::from_millis(20);
 /// The timeout of a request that specifies no deadline.
-const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
+const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The upper limit on a request's timeout.
-const MAX_DEADLINE: Duration = Duration::from_secs(120);
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The limits of a store's read caches.
 #[derive(Clone, Copy, Debug, Default)]
@@ -130,13 +130,13 @@ struct Inner {
     spawner: Arc<dyn Spawn>,
     pushdown_scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
-    node: NodeServices,
+    node_services: NodeServices,
     pd_time: PdTimeEstimator,
-    safe_point: SafePointLease,
+    safe_point_lease: SafePointLease,
     latches: Arc<LatchTable>,
     row_locks: Arc<RowLockTable>,
     concurrency: Arc<ConcurrencyManager>,
-    callers: Arc<CallerRegistry>,
+    caller_registry: Arc<CallerRegistry>,
     follower_reads: FollowerReads,
     throttle: WriteThrottle,
     planted_bug: PlantedSlot,
@@ -146,22 +146,22 @@ struct Inner {
 #[derive(Default)]
 struct NodeServices {
     gateway: OnceLock<Arc<dyn GatewayService>>,
-    conflicts: OnceLock<Arc<ConflictTracker>>,
+    conflict_tracker: OnceLock<Arc<ConflictTracker>>,
     vector_search: OnceLock<Arc<dyn VectorSearch>>,
 }
 
 /// The context of one request.
 struct RequestContext<'a> {
     inner: &'a Inner,
-    target: Target,
+    region_target: Target,
     deadline: Instant,
     /// Whether a follower may answer.
-    any_replica: bool,
+    allows_follower_read: bool,
     /// The index that a follower must have applied to answer. With `None`, its resolved timestamp decides.
     read_index: Option<LogIndex>,
     /// See [`RequestHeader::committed_txns`].
     committed_txns: &'a [u64],
-    caller: Caller,
+    caller: CallerProcess,
 }
 
 impl Service {
@@ -183,13 +183,13 @@ impl Service {
             spawner,
             pushdown_scan: scan,
             caches,
-            node: NodeServices::default(),
+            node_services: NodeServices::default(),
             pd_time: PdTimeEstimator::new(pd.clone(), clock.clone()),
-            safe_point: SafePointLease::new(pd, clock),
+            safe_point_lease: SafePointLease::new(pd, clock),
             latches: LatchTable::new(),
             row_locks,
             concurrency: Arc::default(),
-            callers: Arc::default(),
+            caller_registry: Arc::default(),
             follower_reads: FollowerReads::default(),
             throttle: WriteThrottle::default(),
             planted_bug: PlantedSlot::default(),
@@ -209,7 +209,7 @@ impl Service {
         *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
         *self.inner.caches.graphs.lock() = GraphCache::new(limits.blocks.memory_bytes);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
-        *self.inner.caches.feed.lock() = FeedIndex::new(limits.feed);
+        *self.inner.caches.feed_index.lock() = FeedIndex::new(limits.feed);
         *self.inner.caches.read_leases.limits.lock() = limits.read_leases;
         self
     }
@@ -251,32 +251,32 @@ impl Service {
 
     /// Frees the memory of the graphs, the column blocks and the row cache.
     pub fn drop_caches(&self) {
-        self.inner.caches.forget(&KeyRange::default());
+        self.inner.caches.invalidate_range(&KeyRange::default());
     }
 
     /// Records the safe point that PD granted in response to a request sent at `requested_at`.
     pub fn safe_point_granted(&self, requested_at: Instant, grant: &SafePointGrant) {
-        self.inner.safe_point.record_grant(requested_at, grant);
+        self.inner.safe_point_lease.record_grant(requested_at, grant);
     }
 
     /// Returns the oldest timestamp that this store accepts, as a read's snapshot or as a write's `start_ts`.
     pub fn refuse_below(&self) -> Timestamp {
-        self.inner.safe_point.min_accepted_ts()
+        self.inner.safe_point_lease.min_accepted_ts()
     }
 
     /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted ([`crate::gc`]).
     pub fn collect_below(&self) -> Timestamp {
-        self.inner.safe_point.gc_safe_point()
+        self.inner.safe_point_lease.gc_safe_point()
     }
 
     /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
-        let _ = self.inner.node.gateway.set(gateway);
+        let _ = self.inner.node_services.gateway.set(gateway);
     }
 
     /// Registers the implementation of nearest-neighbour searches. Only the first call counts.
     pub fn serve_vectors(&self, vectors: Arc<dyn VectorSearch>) {
-        let _ = self.inner.node.vector_search.set(vectors);
+        let _ = self.inner.node_services.vector_search.set(vectors);
     }
 
     /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
@@ -284,14 +284,14 @@ impl Service {
     /// are unknown.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
-            client.conflicts().note_restart();
+            client.conflict_tracker().note_restart();
         }
-        let _ = self.inner.node.conflicts.set(Arc::clone(client.conflicts()));
+        let _ = self.inner.node_services.conflict_tracker.set(Arc::clone(client.conflict_tracker()));
     }
 
     /// Returns the row lock waits on this store.
     pub fn row_waits(&self) -> Vec<WaitEdge> {
-        self.inner.row_locks.waits()
+        self.inner.row_locks.wait_edges()
     }
 
     /// Answers one request. The future may be dropped at any time; a write may then have been executed or not.
@@ -315,8 +315,8 @@ impl Inner {
     /// Builds the request's context, runs the handler of its kind, and adds the store's counters to the reply.
     async fn handle_request(self: &Arc<Self>, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let timeout = match header.deadline_ms {
-            0 => DEFAULT_DEADLINE,
-            ms => Duration::from_millis(ms).min(MAX_DEADLINE),
+            0 => DEFAULT_REQUEST_TIMEOUT,
+            ms => Duration::from_millis(ms).min(MAX_REQUEST_TIMEOUT),
         };
         let target = Target {
             region: RegionId(header.region_id),
@@ -332,9 +332,9 @@ impl Inner {
         let caller_store = header.caller_store.into();
         let call = RequestContext {
             inner: self,
-            target,
+            region_target: target,
             deadline: started_at + timeout,
-            any_replica: header.any_replica,
+            allows_follower_read: header.any_replica,
             read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
             committed_txns: &header.committed_txns,
             caller: header.into(),
@@ -354,47 +354,51 @@ impl Inner {
             Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
             Body::Commit(request) => Box::pin(call.commit(request)).await,
             Body::Rollback(request) => Box::pin(call.rollback(request)).await,
-            Body::CheckTxn(request) => Box::pin(call.check_txn(request)).await,
-            Body::CheckSecondaries(request) => Box::pin(call.check_secondaries(request)).await,
-            Body::Resolve(request) => Box::pin(call.resolve(request)).await,
-            Body::HeartbeatTxn(request) => Box::pin(call.heartbeat(request)).await,
+            Body::CheckTxn(request) => Box::pin(call.check_txn_status(request)).await,
+            Body::CheckSecondaries(request) => Box::pin(call.check_secondary_locks(request)).await,
+            Body::Resolve(request) => Box::pin(call.resolve_locks(request)).await,
+            Body::HeartbeatTxn(request) => Box::pin(call.txn_heartbeat(request)).await,
             Body::UnsafeDeleteRange(request) => Box::pin(call.unsafe_delete_range(request)).await,
             Body::FindLocks(request) => Box::pin(call.find_locks(request)).await,
             Body::Sleepers(request) => Box::pin(call.report_hibernated_regions(request)).await,
             Body::LockRows(request) => Box::pin(call.lock_rows(request)).await,
-            Body::RowLocks(request) => Box::pin(call.row_locks(request)).await,
-            Body::Validate(request) => Box::pin(call.validate(request)).await,
-            Body::DropGenerations(request) => Box::pin(call.drop_generations(request)).await,
+            Body::RowLocks(request) => Box::pin(call.serve_row_locks_request(request)).await,
+            Body::Validate(request) => Box::pin(call.validate_serializable_reads(request)).await,
+            Body::DropGenerations(request) => Box::pin(call.roll_back_spilled_writes(request)).await,
             Body::Outlive(_) => Box::pin(call.handle_node_restart()).await,
-            Body::Load(request) => Box::pin(call.load(request)).await,
-            Body::Sequence(request) => Box::pin(call.sequence(self, request)).await,
+            Body::Load(request) => Box::pin(call.bulk_load(request)).await,
+            Body::Sequence(request) => Box::pin(call.handle_sequence_request(self, request)).await,
             Body::FlushSequences(request) => Box::pin(call.flush_sequences(request)).await,
-            Body::Reorder(request) => Ok(call.reorder(request)),
-            Body::Size(request) => Box::pin(call.size(request)).await,
-            Body::Feed(request) => Box::pin(call.feed(request)).await,
+            Body::Reorder(request) => Ok(call.handle_reorder_request(request)),
+            Body::Size(request) => Box::pin(call.approximate_range_size(request)).await,
+            Body::Feed(request) => Box::pin(call.serve_change_feed(request)).await,
             Body::Gateway(request) => Box::pin(call.forward_to_gateway(request)).await,
         }?;
 
         // If the disk has failed a read and another replica can take over, the client retries instead of failing.
         let is_unreadable = reply.response.body.as_ref().is_some_and(is_engine_read_error);
-        if is_unreadable && self.store.read_failed(call.target.region) {
+        if is_unreadable && self.store.read_failed(call.region_target.region) {
             let message = "the replica cannot be read, and another is to lead".into();
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
 
         // Add what later requests of the client rely on: the count of reads without a timestamp, which its commit must
         // follow; the log index that its replica was told to apply; and this store's clock, for lock leases.
-        reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
+        reply.response.newest_reads = self.concurrency.newest_read_tracker().read_counter();
         reply.response.pushed_index =
-            if is_short_prewrite { call.push_commit_index(caller_store, started_at) } else { 0 };
-        reply.response.store_time = if reports_time { self.store_time() } else { None };
+            if is_short_prewrite { call.send_commit_index_to_caller(caller_store, started_at) } else { 0 };
+        reply.response.store_time = if reports_time { self.monotonic_store_time() } else { None };
         Ok(reply)
     }
 }
 
 impl RequestContext<'_> {
     /// Waits for `future`, at most until the deadline.
-    async fn before_deadline<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
+    async fn await_with_deadline<T>(
+        &self,
+        description: &str,
+        future: impl Future<Output = T>,
+    ) -> Result<T, RegionError> {
         let mut future = pin!(future);
         // Most futures are ready at once, so poll before setting a timer.
         if let std::task::Poll::Ready(output) = futures::poll!(future.as_mut()) {
@@ -413,8 +417,8 @@ impl RequestContext<'_> {
 
     /// Forwards a request to this node's SQL gateway.
     async fn forward_to_gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
-        let answer = match self.inner.node.gateway.get() {
-            Some(gateway) => self.before_deadline("asking the gateway", gateway.call(request)).await?,
+        let answer = match self.inner.node_services.gateway.get() {
+            Some(gateway) => self.await_with_deadline("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
         };
         let body = Some(kv_response::Body::Gateway(answer));
@@ -425,21 +429,21 @@ impl RequestContext<'_> {
     /// election or merge is in progress, waits briefly for it, which is usually faster than a retry by the client.
     async fn snapshot(&self) -> Result<RegionSnapshot, RegionError> {
         let store = &self.inner.store;
-        let mut attempt = store.try_snapshot(&self.target);
+        let mut attempt = store.try_snapshot(&self.region_target);
         if let Some(Err(error)) = &attempt
             && error.is_passing()
         {
-            let patience = self.deadline.since(self.inner.clock.now()).min(ELECTION_OR_MERGE_WAIT);
-            let settled = store.settled(self.target.region);
-            if let Either::Right(_) = select(settled, self.inner.clock.sleep(patience)).await {
-                tracing::debug!(region = self.target.region.0, %error, "it does not settle");
+            let max_wait = self.deadline.since(self.inner.clock.now()).min(ELECTION_OR_MERGE_WAIT);
+            let settled = store.settled(self.region_target.region);
+            if let Either::Right(_) = select(settled, self.inner.clock.sleep(max_wait)).await {
+                tracing::debug!(region = self.region_target.region.0, %error, "it does not settle");
             }
-            attempt = store.try_snapshot(&self.target);
+            attempt = store.try_snapshot(&self.region_target);
         }
 
         match attempt {
             Some(snapshot) => snapshot,
-            None => self.before_deadline("asking the quorum", store.snapshot(&self.target)).await?,
+            None => self.await_with_deadline("asking the quorum", store.snapshot(&self.region_target)).await?,
         }
     }
 }
@@ -478,7 +482,7 @@ fn is_engine_read_error(body: &kv_response::Body) -> bool {
 
 /// Checks that all keys lie in the region. A matching epoch only shows that the client knows the boundaries, not that
 /// it has respected them.
-fn check_keys<'k>(region: &Region, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<(), RegionError> {
+fn check_keys_in_region<'k>(region: &Region, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<(), RegionError> {
     match keys.into_iter().find(|key| !region.range.contains(key)) {
         Some(outside) => Err(RegionError::key_not_in_region(outside, region)),
         None => Ok(()),

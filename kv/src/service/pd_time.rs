@@ -21,19 +21,19 @@ pub(super) struct PdTimeEstimator {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     /// The newest timestamp fetched from PD, and the local time at which it was requested.
-    newest_fetched: RwLock<(Timestamp, Instant)>,
+    last_fetched_ts: RwLock<(Timestamp, Instant)>,
 }
 
 impl PdTimeEstimator {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>) -> Self {
-        PdTimeEstimator { pd, clock, newest_fetched: RwLock::default() }
+        PdTimeEstimator { pd, clock, last_fetched_ts: RwLock::default() }
     }
 
     /// Returns a timestamp above every one that PD has issued before.
     pub(super) async fn fresh_ts(&self) -> Result<Timestamp, PdError> {
         let requested_at = self.clock.now();
         let ts = self.pd.timestamp().await?;
-        let mut newest_fetched = self.newest_fetched.write();
+        let mut newest_fetched = self.last_fetched_ts.write();
         if ts > newest_fetched.0 {
             *newest_fetched = (ts, requested_at);
         }
@@ -41,7 +41,7 @@ impl PdTimeEstimator {
     }
 
     /// Refuses a timestamp that PD cannot have issued.
-    pub(super) async fn check(&self, ts: Timestamp) -> Result<Result<(), wire::BadTimestamp>, PdError> {
+    pub(super) async fn reject_future_ts(&self, ts: Timestamp) -> Result<Result<(), wire::BadTimestamp>, PdError> {
         if self.is_plausible(ts) {
             return Ok(Ok(()));
         }
@@ -56,7 +56,7 @@ impl PdTimeEstimator {
 
     /// Returns whether `ts` is at or below the estimate of PD's time.
     pub(super) fn is_plausible(&self, ts: Timestamp) -> bool {
-        let (newest_ts, requested_at) = *self.newest_fetched.read();
+        let (newest_ts, requested_at) = *self.last_fetched_ts.read();
         if ts <= newest_ts {
             return true;
         }

@@ -11,9 +11,9 @@ const MAX_PUSHED_TRANSACTIONS: usize = 64;
 
 /// The start timestamps of the last transactions whose commit was refused because a reader had pushed it.
 #[derive(Default)]
-pub(super) struct PushedCommits(VecDeque<u64>);
+pub(super) struct PushedCommitTxns(VecDeque<u64>);
 
-impl PushedCommits {
+impl PushedCommitTxns {
     pub(super) fn insert(&mut self, start_ts: u64) {
         self.0.truncate(MAX_PUSHED_TRANSACTIONS - 1);
         self.0.push_front(start_ts);

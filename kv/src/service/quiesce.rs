@@ -28,7 +28,7 @@ pub struct QuiesceGuard {
 
 impl Drop for QuiesceGuard {
     fn drop(&mut self) {
-        self.row_locks.end_drain(self.region);
+        self.row_locks.end_lock_drain(self.region);
     }
 }
 
@@ -43,7 +43,7 @@ impl Service {
 
         // The guard exists before the drain begins, so that a timeout ends the drain too.
         let guard = QuiesceGuard { row_locks: row_locks.clone(), region: region.id };
-        self.poll_until(DRAIN_TIMEOUT, || row_locks.advance_drain(region.id, &region.range)).await?;
+        self.poll_until(DRAIN_TIMEOUT, || row_locks.advance_lock_drain(region.id, &region.range)).await?;
         Some(guard)
     }
 

@@ -13,7 +13,7 @@ use raftstore::RegionSnapshot;
 use super::{
     RequestContext,
     caches::{CachedValues, cache_fill::MAX_FILLS_PER_REQUEST},
-    check_keys,
+    check_keys_in_region,
 };
 use crate::{
     Reply, ScanChunk,
@@ -42,17 +42,17 @@ impl RequestContext<'_> {
         let read_ts = Timestamp(request.read_ts);
         let reads_newest = read_ts == Timestamp::ZERO;
         if request.keys.len() > MAX_GET_KEYS || (reads_newest && request.keys.len() != 1) {
-            return Ok(get_error_reply(bad_timestamp(
+            return Ok(get_error_reply(bad_timestamp_error(
                 read_ts,
                 "the newest version is read of one key, a snapshot of 4096 at most",
             )));
         }
 
         // If the client allows it, this replica answers even as a follower.
-        if self.any_replica && reads_newest {
+        if self.allows_follower_read && reads_newest {
             return self.get_speculative(&request.keys[0]);
         }
-        if self.any_replica
+        if self.allows_follower_read
             && let Some(reply) = Box::pin(self.follower_get(&request)).await?
         {
             return Ok(reply);
@@ -69,7 +69,7 @@ impl RequestContext<'_> {
 
         // Under the leader lease, a read that the row cache answers in full needs no snapshot.
         let version_ts = if reads_newest { Timestamp::MAX } else { read_ts };
-        let leased_region = self.inner.store.leased(&self.target);
+        let leased_region = self.inner.store.leased(&self.region_target);
         let cached = if leased_region.is_some() { self.cached_values(&request.keys, version_ts) } else { Vec::new() };
         let (region, snapshot) = match leased_region {
             Some(region) if cached.iter().all(Option::is_some) => (region, None),
@@ -79,7 +79,7 @@ impl RequestContext<'_> {
             }
         };
 
-        check_keys(&region, request.keys.iter().map(|key| key.as_ref()))?;
+        check_keys_in_region(&region, request.keys.iter().map(|key| key.as_ref()))?;
         if !reads_newest && let Err(refusal) = self.check_safe_point(read_ts).await? {
             return Ok(get_error_reply(refusal));
         }
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
         };
 
         let value_len = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
-        self.cache_rows(uncached_keys.iter().map(|key| (key, value_len(key))));
+        self.queue_rows_for_caching(uncached_keys.iter().map(|key| (key, value_len(key))));
         Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })))
     }
 
@@ -147,13 +147,13 @@ impl RequestContext<'_> {
 
         // These two requests read no rows: they ask the store to build a column block or a vector index's graph.
         if request.keys_only && !request.pushdown.is_empty() {
-            return self.build_block(&range, &request).await;
+            return self.warm_column_block(&range, &request).await;
         }
         if let Some(search) = request.nearest.as_ref().filter(|search| search.count == 0) {
-            return self.prepare_graph(&range, &search.index).await;
+            return self.warm_vector_graph(&range, &search.index).await;
         }
 
-        if self.any_replica
+        if self.allows_follower_read
             && let Some(reply) = self.follower_scan(&range, &request).await?
         {
             return Ok(reply);
@@ -182,12 +182,12 @@ impl RequestContext<'_> {
     }
 
     /// Scans one page of `range` from the engine, without the caches.
-    pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
+    pub(super) fn scan_engine_page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
         let bypass = bypassed_locks(request.own, request.passed.clone());
         let page = if request.pushdown.is_empty() {
-            plain_page(snapshot, range, request, &bypass)
+            scan_key_value_page(snapshot, range, request, &bypass)
         } else {
-            self.pushdown_page(snapshot, range, request, &bypass)
+            self.scan_pushdown_page(snapshot, range, request, &bypass)
         };
         page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
@@ -205,14 +205,17 @@ impl RequestContext<'_> {
         }
 
         if by_age {
-            if let Err(refusal) = self.check_timestamp(safe_point).await? {
+            if let Err(refusal) = self.reject_future_ts(safe_point).await? {
                 return Ok(answer(FindLocksResponse { error: Some(refusal), ..Default::default() }));
             }
             // Raising the safe point first refuses new prewrites below it. After the wait, the snapshot has all old
             // locks.
-            self.inner.safe_point.raise(safe_point);
-            self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point))
-                .await?;
+            self.inner.safe_point_lease.raise_min_accepted_ts(safe_point);
+            self.await_with_deadline(
+                "waiting for older writes",
+                self.inner.safe_point_lease.wait_for_prewrites(safe_point),
+            )
+            .await?;
         }
 
         let mut snapshot = self.snapshot().await?;
@@ -242,7 +245,7 @@ impl RequestContext<'_> {
 
     /// Scans one page of `range`, and passes its rows through the work that the gateway has pushed down to the store.
     /// The result is the reply's chunk.
-    fn pushdown_page(
+    fn scan_pushdown_page(
         &self,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
@@ -255,7 +258,7 @@ impl RequestContext<'_> {
 
         let mut sink = scan.start(&request.pushdown).map_err(MvccError::Pushdown)?;
         let push = |key: &[u8], value: &[u8]| sink.push(key, value).map_err(MvccError::Pushdown);
-        let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), bypass, push)?;
+        let (end, rows) = scan_page(snapshot.engine.as_ref(), range, scan_spec_of(request), bypass, push)?;
 
         let chunk: ScanChunk = sink.finish().map_err(MvccError::Pushdown)?;
         let mut page = page_reply(end, rows, Vec::new());
@@ -271,9 +274,9 @@ impl RequestContext<'_> {
         in_flight: impl Fn(&crate::concurrency::ConcurrencyManager, Timestamp) -> Option<InFlight>,
     ) -> Result<Result<(), KeyError>, RegionError> {
         if read_ts == Timestamp::ZERO {
-            return Ok(Err(bad_timestamp(read_ts, "a scan needs a snapshot")));
+            return Ok(Err(bad_timestamp_error(read_ts, "a scan needs a snapshot")));
         }
-        if let Err(refusal) = self.check_timestamp(read_ts).await? {
+        if let Err(refusal) = self.reject_future_ts(read_ts).await? {
             return Ok(Err(refusal));
         }
         if self.inner.planted_bug.has(Planted::SkipMaxTs) {
@@ -284,7 +287,7 @@ impl RequestContext<'_> {
         let concurrency = &self.inner.concurrency;
         concurrency.raise(read_ts);
         while let Some(write) = in_flight(concurrency, read_ts) {
-            self.before_deadline("waiting for a write in flight", write.done()).await?;
+            self.await_with_deadline("waiting for a write in flight", write.done()).await?;
         }
         Ok(Ok(()))
     }
@@ -294,7 +297,7 @@ impl RequestContext<'_> {
     async fn prepare_newest_read(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
             Some(write) if !self.inner.planted_bug.has(Planted::PassWritesInFlight) => {
-                self.before_deadline("waiting for a write in flight", write.done()).await
+                self.await_with_deadline("waiting for a write in flight", write.done()).await
             }
             _ => Ok(()),
         }
@@ -305,7 +308,10 @@ impl RequestContext<'_> {
         if self.inner.planted_bug.has(Planted::GcUnderReader) {
             return Ok(Ok(()));
         }
-        match self.before_deadline("asking PD for the safe point", self.inner.safe_point.check(ts)).await? {
+        match self
+            .await_with_deadline("asking PD for the safe point", self.inner.safe_point_lease.check_ts_readable(ts))
+            .await?
+        {
             Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(too_old)) => Ok(Err(KeyError { kind: Some(Kind::SnapshotTooOld(too_old)) })),
             Err(pd_error) => {
@@ -315,9 +321,10 @@ impl RequestContext<'_> {
     }
 
     /// Refuses a timestamp that PD cannot have issued.
-    pub(super) async fn check_timestamp(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
-        let verdict =
-            self.before_deadline("asking PD whether it issued a timestamp", self.inner.pd_time.check(ts)).await?;
+    pub(super) async fn reject_future_ts(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
+        let verdict = self
+            .await_with_deadline("asking PD whether it issued a timestamp", self.inner.pd_time.reject_future_ts(ts))
+            .await?;
         match verdict {
             Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(bad)) => Ok(Err(KeyError { kind: Some(Kind::BadTimestamp(bad)) })),
@@ -337,7 +344,7 @@ pub(super) fn bypassed_locks(own_writes: Option<OwnWrites>, passed: Vec<u64>) ->
 }
 
 /// Returns the limits and direction of a scan. A zero in the request stands for the default, or for no limit.
-pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
+pub(super) fn scan_spec_of(request: &ScanRequest) -> ScanSpec {
     let max_bytes = match request.max_bytes {
         0 => DEFAULT_PAGE_BYTES,
         bytes => bytes.min(MAX_PAGE_BYTES),
@@ -348,7 +355,7 @@ pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
 }
 
 /// Scans one page of `range` from the engine, and returns its keys and values as they are.
-fn plain_page(
+fn scan_key_value_page(
     snapshot: &RegionSnapshot,
     range: &KeyRange,
     request: &ScanRequest,
@@ -370,7 +377,7 @@ fn plain_page(
         pairs.push(KeyValue { key: copy_to_arena(key), value });
         Ok(())
     };
-    let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), bypass, push)?;
+    let (end, rows) = scan_page(snapshot.engine.as_ref(), range, scan_spec_of(request), bypass, push)?;
     Ok(page_reply(end, rows, pairs))
 }
 
@@ -383,7 +390,7 @@ pub(super) fn page_reply(end: PageEnd, rows: u64, pairs: Vec<KeyValue>) -> Reply
     reply(Body::Scan(ScanResponse { pairs, rows, more, resume_key, ..Default::default() }))
 }
 
-fn bad_timestamp(ts: Timestamp, reason: &str) -> KeyError {
+fn bad_timestamp_error(ts: Timestamp, reason: &str) -> KeyError {
     KeyError { kind: Some(Kind::BadTimestamp(BadTimestamp { ts: ts.0, reason: reason.into() })) }
 }
 

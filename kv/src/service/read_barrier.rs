@@ -32,7 +32,7 @@ use crate::{Reply, planted::Planted};
 /// Maximum number of regions in a barrier, which keeps it a short request.
 pub(crate) const MAX_BARRIER_REGIONS: usize = 64;
 /// A region whose keys in flight have more bytes than this gets no read index: a few hundred keys.
-const MAX_IN_FLIGHT_BYTES: usize = 8 << 10;
+const MAX_IN_FLIGHT_KEY_BYTES: usize = 8 << 10;
 /// How long a read waits for its replica to apply the read index: enough for a few log syncs.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(25);
 /// How long a replica is not waited for after such a timeout.
@@ -50,7 +50,7 @@ impl Service {
     /// `None` unless the replica is readable, and is its region's leader or keeps up with it.
     pub fn follower_progress(&self, target: &Target) -> Option<FollowerProgress> {
         let (view, applied) = self.inner.store.applied(target)?;
-        if !matches!(view.role, Role::Follower | Role::Leader) || self.inner.is_lagging(target.region) {
+        if !matches!(view.role, Role::Follower | Role::Leader) || self.inner.is_replica_lagging(target.region) {
             return None;
         }
 
@@ -66,7 +66,7 @@ impl Service {
 }
 
 impl Inner {
-    fn is_lagging(&self, region: RegionId) -> bool {
+    fn is_replica_lagging(&self, region: RegionId) -> bool {
         self.follower_reads.lagging_until.lock().get(&region).is_some_and(|until| self.clock.now() < *until)
     }
 
@@ -75,20 +75,26 @@ impl Inner {
         let target = Target { region: RegionId(follower.region_id), epoch: follower.epoch?.into(), term: None };
         let (view, _) = self.store.applied(&target).filter(|_| target.region != PD_REGION)?;
 
-        let mut keys_in_flight = self.concurrency.keys_in_flight(&view.region.range, ts, MAX_IN_FLIGHT_BYTES)?;
+        let mut keys_in_flight = self.concurrency.keys_in_flight(&view.region.range, ts, MAX_IN_FLIGHT_KEY_BYTES)?;
         if self.planted_bug.has(Planted::BarrierOmitsKeysInFlight) {
             keys_in_flight.clear();
         }
 
         // The applied index is taken last. A write that had left the flight before the keys were listed is then at or
         // below it.
-        let is_leader = self.store.leased(&target).is_some() || self.is_confirmed_by(caller, follower, &target);
+        let is_leader =
+            self.store.leased(&target).is_some() || self.is_leadership_confirmed_by(caller, follower, &target);
         let (_, applied) = self.store.applied(&target).filter(|_| is_leader)?;
         Some(RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight })
     }
 
     /// Returns whether this store is a hibernating leader, which still led when `caller` described its replica.
-    pub(super) fn is_confirmed_by(&self, caller: StoreId, follower: &FollowerProgress, target: &Target) -> bool {
+    pub(super) fn is_leadership_confirmed_by(
+        &self,
+        caller: StoreId,
+        follower: &FollowerProgress,
+        target: &Target,
+    ) -> bool {
         self.store.applied(target).is_some_and(|(view, _)| {
             view.asleep
                 && view.serves
@@ -137,11 +143,11 @@ impl RequestContext<'_> {
     /// Returns a snapshot of this store's replica once it has applied `index`, or `None` if that takes too long.
     pub(super) async fn snapshot_at_index(&self, index: LogIndex) -> Option<RegionSnapshot> {
         let inner = self.inner;
-        let region = self.target.region;
+        let region = self.region_target.region;
         let index = if inner.planted_bug.has(Planted::ReadBelowReadIndex) { LogIndex(0) } else { index };
 
-        if inner.store.applied(&self.target)?.1 < index
-            && !inner.is_lagging(region)
+        if inner.store.applied(&self.region_target)?.1 < index
+            && !inner.is_replica_lagging(region)
             && let Either::Right(_) =
                 select(inner.store.wait_applied(region, index), inner.clock.sleep(APPLY_TIMEOUT)).await
         {
@@ -152,7 +158,7 @@ impl RequestContext<'_> {
             lagging.insert(region, now + LAGGING_REPLICA_BACKOFF);
         }
 
-        inner.store.applied_snapshot(&self.target, index)
+        inner.store.applied_snapshot(&self.region_target, index)
     }
 }
 

@@ -35,14 +35,14 @@ const LEASE_DRIFT_DIVISOR: u32 = 20;
 pub(super) struct SafePointLease {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
-    refuse_below: AtomicU64,
-    collect_below: AtomicU64,
+    min_accepted_ts: AtomicU64,
+    gc_safe_point: AtomicU64,
     /// The end of the lease on the safe point, in nanoseconds of the monotonic clock. Until then, PD lets no version
     /// that is visible at `min_accepted_ts` be garbage-collected.
     lease_end_nanos: AtomicU64,
     /// Held while the lease is renewed at PD, so that concurrent callers share one request.
     renewal_mutex: tokio::sync::Mutex<()>,
-    prewrites: Arc<InFlightPrewrites>,
+    in_flight_prewrites: Arc<InFlightPrewrites>,
 }
 
 /// The running prewrites, counted by their start_ts.
@@ -57,42 +57,42 @@ impl SafePointLease {
         SafePointLease {
             pd,
             clock,
-            refuse_below: AtomicU64::default(),
-            collect_below: AtomicU64::default(),
+            min_accepted_ts: AtomicU64::default(),
+            gc_safe_point: AtomicU64::default(),
             lease_end_nanos: AtomicU64::default(),
             renewal_mutex: tokio::sync::Mutex::default(),
-            prewrites: Arc::default(),
+            in_flight_prewrites: Arc::default(),
         }
     }
 
     /// Returns the oldest timestamp that the store accepts, as a read's snapshot or as a write's `start_ts`.
     pub(super) fn min_accepted_ts(&self) -> Timestamp {
-        Timestamp(self.refuse_below.load(Ordering::SeqCst))
+        Timestamp(self.min_accepted_ts.load(Ordering::SeqCst))
     }
 
     /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted.
     pub(super) fn gc_safe_point(&self) -> Timestamp {
-        Timestamp(self.collect_below.load(Ordering::SeqCst))
+        Timestamp(self.gc_safe_point.load(Ordering::SeqCst))
     }
 
     /// Records the GC safe points and the lease that PD has granted. The lease is counted from `requested_at`, which
     /// must not be later than the time at which the request was sent.
     pub(super) fn record_grant(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
         // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
-        self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);
-        self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
+        self.min_accepted_ts.fetch_max(grant.refuse_below, Ordering::SeqCst);
+        self.gc_safe_point.fetch_max(grant.collect_below, Ordering::SeqCst);
         let length = Duration::from_millis(grant.lease_ms);
         let until = requested_at + (length - length / LEASE_DRIFT_DIVISOR);
         self.lease_end_nanos.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
     /// Makes the store refuse timestamps below `to`, a GC safe point that PD has stored durably.
-    pub(super) fn raise(&self, to: Timestamp) {
-        self.refuse_below.fetch_max(to.0, Ordering::SeqCst);
+    pub(super) fn raise_min_accepted_ts(&self, to: Timestamp) {
+        self.min_accepted_ts.fetch_max(to.0, Ordering::SeqCst);
     }
 
     /// Checks that an engine snapshot taken before this call still has all versions visible at `ts`.
-    pub(super) async fn check(&self, ts: Timestamp) -> Result<Result<(), wire::SnapshotTooOld>, PdError> {
+    pub(super) async fn check_ts_readable(&self, ts: Timestamp) -> Result<Result<(), wire::SnapshotTooOld>, PdError> {
         if !self.is_valid() {
             self.renew().await?;
         }
@@ -103,8 +103,8 @@ impl SafePointLease {
         Ok(Ok(()))
     }
 
-    /// Returns whether [`SafePointLease::check`] would accept `ts` without asking PD.
-    pub(super) fn accepts(&self, ts: Timestamp) -> bool {
+    /// Returns whether [`SafePointLease::check_ts_readable`] would accept `ts` without asking PD.
+    pub(super) fn accepts_ts(&self, ts: Timestamp) -> bool {
         self.is_valid() && ts >= self.min_accepted_ts()
     }
 
@@ -131,21 +131,21 @@ impl SafePointLease {
 
     /// Registers a running prewrite, so that a search for old locks waits for it. Call it before checking its timestamp
     /// against the safe point.
-    pub(super) fn begin_write(&self, start_ts: Timestamp) -> PrewriteGuard {
-        *self.prewrites.count_by_start_ts.lock().entry(start_ts).or_default() += 1;
-        PrewriteGuard { prewrites: self.prewrites.clone(), start_ts }
+    pub(super) fn register_prewrite(&self, start_ts: Timestamp) -> PrewriteGuard {
+        *self.in_flight_prewrites.count_by_start_ts.lock().entry(start_ts).or_default() += 1;
+        PrewriteGuard { prewrites: self.in_flight_prewrites.clone(), start_ts }
     }
 
-    /// Completes when no prewrite with a `start_ts` below `safe_point` is running. Call `raise` first, so that no new
-    /// one can start.
+    /// Completes when no prewrite with a `start_ts` below `safe_point` is running. Call `raise_min_accepted_ts` first,
+    /// so that no new one can start.
     pub(super) async fn wait_for_prewrites(&self, safe_point: Timestamp) {
         debug_assert!(self.min_accepted_ts() >= safe_point, "new prewrites below the safe point are refused already");
         loop {
-            let mut prewrite_ended = std::pin::pin!(self.prewrites.prewrite_ended.notified());
+            let mut prewrite_ended = std::pin::pin!(self.in_flight_prewrites.prewrite_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.
             prewrite_ended.as_mut().enable();
 
-            let oldest_start_ts = self.prewrites.count_by_start_ts.lock().keys().next().copied();
+            let oldest_start_ts = self.in_flight_prewrites.count_by_start_ts.lock().keys().next().copied();
             if oldest_start_ts.is_none_or(|start_ts| start_ts >= safe_point) {
                 return;
             }

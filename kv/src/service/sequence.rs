@@ -22,48 +22,51 @@ use proto::{
 };
 use raftstore::{Instant, Target};
 
-use super::{BUSY_BACKOFF_MS, Caller, DEFAULT_DEADLINE, Inner, RequestContext, Service, check_keys, read::reply};
+use super::{
+    BUSY_BACKOFF_MS, CallerProcess, DEFAULT_REQUEST_TIMEOUT, Inner, RequestContext, Service, check_keys_in_region,
+    read::reply,
+};
 use crate::{
     Reply,
     critical_path::{self, PathMark},
     mvcc::MvccError,
     planted::Planted,
-    sequence::{Allocator, SequenceWrite, Value},
+    sequence::{SequenceAllocator, SequenceWrite, Value},
 };
 
 /// The number of sequences that a store keeps in memory. Those beyond it are flushed at the next tick.
 const MAX_SEQUENCES: usize = 20_000;
 /// The interval of a store's care for its sequences. It is shorter than the time after which a region hibernates.
-const TICK_INTERVAL: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its last draw a sequence keeps its reserve, and its region the lease. PostgreSQL's checkpoints end
 /// its reserves at the same interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a flush may delay a change of leader. The sequences that it does not reach get a gap.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of sequences that are flushed at once. Their writes share requests to PD and log entries.
-const CONCURRENT_FLUSHES: usize = 256;
+const MAX_CONCURRENT_FLUSHES: usize = 256;
 
 /// The sequences that a store has in memory.
 #[derive(Default)]
 pub(super) struct SequenceTable {
-    entries: BTreeMap<Bytes, Entry>,
+    entries: BTreeMap<Bytes, SequenceEntry>,
     /// The ranges of the live [`SequenceFlushGuard`]s.
-    flushed_ranges: Vec<KeyRange>,
+    ranges_being_flushed: Vec<KeyRange>,
     has_maintenance_task: bool,
 }
 
 #[derive(Clone)]
-struct Entry {
+struct SequenceEntry {
     sequence: Arc<Sequence>,
     /// The region of the last request.
-    target: Target,
+    region_target: Target,
     expires_at: Instant,
 }
 
 #[derive(Default)]
 struct Sequence {
     key: Bytes,
-    allocator: Mutex<Allocator>,
+    allocator: Mutex<SequenceAllocator>,
     /// Held while the allocator is loaded or its key is written.
     write_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -76,7 +79,7 @@ pub struct SequenceFlushGuard {
 
 impl Drop for SequenceFlushGuard {
     fn drop(&mut self) {
-        let ranges = &mut self.inner.caches.sequences.lock().flushed_ranges;
+        let ranges = &mut self.inner.caches.sequences.lock().ranges_being_flushed;
         if let Some(position) = ranges.iter().position(|range| *range == self.range) {
             ranges.swap_remove(position);
         }
@@ -105,7 +108,7 @@ impl From<MvccError> for SequenceError {
 impl Service {
     /// Stores the exact state of the sequences in `range`, so that another leader continues them without a gap.
     pub async fn flush_sequences(&self, range: &KeyRange) -> SequenceFlushGuard {
-        self.inner.caches.sequences.lock().flushed_ranges.push(range.clone());
+        self.inner.caches.sequences.lock().ranges_being_flushed.push(range.clone());
         let guard = SequenceFlushGuard { inner: self.inner.clone(), range: range.clone() };
         self.inner.flush_range(range).boxed().await;
         guard
@@ -114,15 +117,15 @@ impl Service {
 
 impl Inner {
     /// Returns the context for work that no request owns.
-    fn task_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
+    fn background_request_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
         RequestContext {
             inner: self,
-            target,
+            region_target: target,
             deadline,
-            any_replica: false,
+            allows_follower_read: false,
             read_index: None,
             committed_txns: &[],
-            caller: Caller::default(),
+            caller: CallerProcess::default(),
         }
     }
 
@@ -136,13 +139,16 @@ impl Inner {
         let expires_at = self.clock.now() + if is_draw { IDLE_TIMEOUT } else { Duration::ZERO };
         let mut table = self.caches.sequences.lock();
         if let Some(entry) = table.entries.get_mut(key) {
-            entry.target = target;
+            entry.region_target = target;
             entry.expires_at = entry.expires_at.max(expires_at);
             return entry.sequence.clone();
         }
 
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
-        table.entries.insert(sequence.key.clone(), Entry { sequence: sequence.clone(), target, expires_at });
+        table.entries.insert(
+            sequence.key.clone(),
+            SequenceEntry { sequence: sequence.clone(), region_target: target, expires_at },
+        );
         if !table.has_maintenance_task {
             table.has_maintenance_task = true;
             self.spawner.spawn(self.clone().maintain_sequences().boxed());
@@ -153,7 +159,7 @@ impl Inner {
     /// Keeps the regions of sequences awake, and evicts idle sequences, until the store has none in memory.
     async fn maintain_sequences(self: Arc<Self>) {
         loop {
-            self.clock.sleep(TICK_INTERVAL).await;
+            self.clock.sleep(MAINTENANCE_INTERVAL).await;
 
             // Sequences in use keep their regions awake. The idle ones, and those over the limit, are evicted.
             let now = self.clock.now();
@@ -162,7 +168,7 @@ impl Inner {
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
                 entry.sequence.allocator.lock().decay_demand();
                 if entry.expires_at > now && position < MAX_SEQUENCES {
-                    targets.insert(entry.target.region, entry.target);
+                    targets.insert(entry.region_target.region, entry.region_target);
                 } else {
                     victims.push(entry.clone());
                 }
@@ -175,7 +181,7 @@ impl Inner {
             // Store their exact state first, so that their reserved values are not lost as a gap.
             self.flush_entries(victims.clone()).await;
             let mut table = self.caches.sequences.lock();
-            for Entry { sequence, expires_at, .. } in victims {
+            for SequenceEntry { sequence, expires_at, .. } in victims {
                 // A draw during the flush may have made a new reserve.
                 if table.entries.get(&sequence.key).is_some_and(|entry| entry.expires_at == expires_at) {
                     table.entries.remove(&sequence.key);
@@ -190,29 +196,29 @@ impl Inner {
     }
 
     async fn flush_range(&self, range: &KeyRange) {
-        let is_inside = |entry: &&Entry| range.contains(&entry.sequence.key);
+        let is_inside = |entry: &&SequenceEntry| range.contains(&entry.sequence.key);
         let entries = Vec::from_iter(self.caches.sequences.lock().entries.values().filter(is_inside).cloned());
         self.flush_entries(entries).await;
     }
 
     /// Stores the exact state of each sequence, so that its unused values leave no gap. Failures are only logged.
-    async fn flush_entries(&self, entries: Vec<Entry>) {
+    async fn flush_entries(&self, entries: Vec<SequenceEntry>) {
         let deadline = self.clock.now() + FLUSH_TIMEOUT;
-        let flush = |entry: Entry| async move {
-            let context = self.task_context(self.with_current_epoch(entry.target), deadline);
+        let flush = |entry: SequenceEntry| async move {
+            let context = self.background_request_context(self.with_current_epoch(entry.region_target), deadline);
             if let Err(error) = context.flush_sequence(&entry.sequence).await {
                 tracing::debug!(?error, "a sequence was not flushed");
             }
         };
-        stream::iter(entries).for_each_concurrent(CONCURRENT_FLUSHES, flush).await;
+        stream::iter(entries).for_each_concurrent(MAX_CONCURRENT_FLUSHES, flush).await;
     }
 
     fn may_keep_reserve(&self, sequence: &Sequence) -> bool {
-        !self.caches.sequences.lock().flushed_ranges.iter().any(|range| range.contains(&sequence.key))
+        !self.caches.sequences.lock().ranges_being_flushed.iter().any(|range| range.contains(&sequence.key))
     }
 
     /// Starts a refill if one is due and no write is under way.
-    fn refill_ahead(self: &Arc<Self>, sequence: Arc<Sequence>, target: Target) {
+    fn start_refill_if_due(self: &Arc<Self>, sequence: Arc<Sequence>, target: Target) {
         if !sequence.allocator.lock().needs_refill() {
             return;
         }
@@ -220,11 +226,11 @@ impl Inner {
         let keeps_reserve = self.may_keep_reserve(&sequence);
         // No request waits for this refill.
         let needed_count = 0;
-        let Some(write) = sequence.allocator.lock().refill(needed_count, keeps_reserve) else { return };
+        let Some(write) = sequence.allocator.lock().plan_refill_write(needed_count, keeps_reserve) else { return };
 
         let inner = self.clone();
         self.spawner.spawn(Box::pin(async move {
-            let context = inner.task_context(target, inner.clock.now() + DEFAULT_DEADLINE);
+            let context = inner.background_request_context(target, inner.clock.now() + DEFAULT_REQUEST_TIMEOUT);
             if let Err(error) = context.write_sequence(&sequence, write).await {
                 tracing::debug!(?error, "the reserve of a sequence was not refilled");
             }
@@ -234,7 +240,11 @@ impl Inner {
 }
 
 impl RequestContext<'_> {
-    pub(super) async fn sequence(&self, inner: &Arc<Inner>, request: SequenceRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn handle_sequence_request(
+        &self,
+        inner: &Arc<Inner>,
+        request: SequenceRequest,
+    ) -> Result<Reply, RegionError> {
         let (state, error) = match self.serve_sequence(inner, request).await {
             Ok(state) => (state, None),
             Err(SequenceError::Key(error)) => (None, Some(error)),
@@ -259,18 +269,18 @@ impl RequestContext<'_> {
     ) -> Result<Option<SequenceState>, SequenceError> {
         let (version, _) = self.read_sequence(&request.key).await?;
         let is_draw = request.count > 0 && request.give_back.is_none();
-        let sequence = inner.sequence_at(&request.key, self.target, is_draw);
+        let sequence = inner.sequence_at(&request.key, self.region_target, is_draw);
 
         // The reserve counts only while the allocator's own commit is the key's newest version.
         let state = {
             let mut allocator = sequence.allocator.lock();
             allocator.add_demand(if is_draw { request.count } else { 0 });
             let is_valid = allocator.has_version(version) || inner.planted_bug.has(Planted::KeepStaleReserve);
-            if is_valid { allocator.serve(&request) } else { None }
+            if is_valid { allocator.serve_from_reserve(&request) } else { None }
         };
         if let Some(state) = state {
             if state.count > 0 {
-                inner.refill_ahead(sequence, self.target);
+                inner.start_refill_if_due(sequence, self.region_target);
             }
             return Ok(Some(state));
         }
@@ -278,11 +288,13 @@ impl RequestContext<'_> {
         // The write runs in a task of its own, so that the allocator learns its outcome even if this request is
         // cancelled.
         let inner = inner.clone();
-        let target = self.target;
+        let target = self.region_target;
         let deadline = self.deadline;
         let mark = PathMark::now();
         let (sender, receiver) = oneshot::channel();
-        let task = async move { inner.task_context(target, deadline).load_and_serve(&sequence, &request).await };
+        let task = async move {
+            inner.background_request_context(target, deadline).reload_and_serve_sequence(&sequence, &request).await
+        };
         self.inner
             .spawner
             .spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
@@ -296,12 +308,12 @@ impl RequestContext<'_> {
 
     /// Serves a request for which the allocator is out of date or has too few values. Returns `None` if the sequence's
     /// key was deleted.
-    async fn load_and_serve(
+    async fn reload_and_serve_sequence(
         &self,
         sequence: &Sequence,
         request: &SequenceRequest,
     ) -> Result<Option<SequenceState>, SequenceError> {
-        let _write_guard = self.before_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let _write_guard = self.await_with_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
         let definition = request.definition.unwrap_or_default();
         let (version, stored_value) = self.read_sequence(&sequence.key).await?;
         // A key without any version is a new sequence. One whose newest version has no value was deleted.
@@ -316,11 +328,11 @@ impl RequestContext<'_> {
             let keeps_reserve = self.inner.may_keep_reserve(sequence);
             let write = {
                 let mut allocator = sequence.allocator.lock();
-                if let Some(state) = allocator.serve(request) {
+                if let Some(state) = allocator.serve_from_reserve(request) {
                     return Ok(Some(state));
                 }
-                allocator.define(definition);
-                allocator.refill(request.count, keeps_reserve)
+                allocator.set_definition(definition);
+                allocator.plan_refill_write(request.count, keeps_reserve)
             };
             let write = write.ok_or_else(|| MvccError::corrupt(&sequence.key, "a sequence cannot be refilled"))?;
             self.write_sequence(sequence, write).await?;
@@ -328,16 +340,16 @@ impl RequestContext<'_> {
     }
 
     async fn flush_sequence(&self, sequence: &Sequence) -> Result<(), SequenceError> {
-        let _write_guard = self.before_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
-        let Some(write) = sequence.allocator.lock().flush() else { return Ok(()) };
+        let _write_guard = self.await_with_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let Some(write) = sequence.allocator.lock().plan_flush_write() else { return Ok(()) };
         self.write_sequence(sequence, write).await
     }
 
     /// Returns the newest version of a sequence's key. Fails at a lock, whose transaction may have committed.
     async fn read_sequence(&self, key: &Bytes) -> Result<(Timestamp, Option<Value>), SequenceError> {
         let snapshot = self.snapshot().await?;
-        check_keys(&snapshot.region, [&key[..]])?;
-        let reader = self.reader(&snapshot);
+        check_keys_in_region(&snapshot.region, [&key[..]])?;
+        let reader = self.mvcc_reader(&snapshot);
         if let Some(lock) = reader.lock(key)? {
             return Err(SequenceError::Key(KeyError { kind: Some(key_error::Kind::Locked(lock.to_wire(key))) }));
         }
@@ -352,7 +364,7 @@ impl RequestContext<'_> {
         debug_assert!(sequence.write_lock.try_lock().is_err(), "only one write of a sequence is under way");
 
         // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
-        let newest_reads = self.inner.concurrency.newest_reads().read_counter();
+        let newest_reads = self.inner.concurrency.newest_read_tracker().read_counter();
         let start_ts = self.fresh_timestamp().await?.0;
 
         // The write fails unless the key's newest version is still the one that the allocator knows.
@@ -361,8 +373,8 @@ impl RequestContext<'_> {
             key: sequence.key.clone(),
             value: write.value.encode(),
             // A `seen_ts` of 0 would stand for `start_ts`.
-            seen_ts: write.version.0.max(1),
-            is_speculative: write.version != Timestamp::ZERO,
+            seen_ts: write.expected_version.0.max(1),
+            is_speculative: write.expected_version != Timestamp::ZERO,
             ..Mutation::default()
         };
         let request = PrewriteRequest {

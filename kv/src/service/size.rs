@@ -14,7 +14,7 @@ use crate::{Reply, mvcc::MvccError};
 const EXACT_SIZE_THRESHOLD_BYTES: u64 = 4 << 20;
 
 impl RequestContext<'_> {
-    pub(super) async fn size(&self, request: SizeRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn approximate_range_size(&self, request: SizeRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         let snapshot = self.snapshot().await?;
         if range.is_empty() || !snapshot.region.range.covers(&range) {

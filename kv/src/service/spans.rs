@@ -17,7 +17,7 @@ use raftstore::RegionSnapshot;
 use super::{
     RequestContext,
     caches::cache_fill::MAX_FILLS_PER_REQUEST,
-    read::{bypassed_locks, page_reply, reply, scan_error_reply, spec},
+    read::{bypassed_locks, page_reply, reply, scan_error_reply, scan_spec_of},
 };
 use crate::{
     PackedRows, Reply, SHORT_SCAN_ROWS, codec,
@@ -35,7 +35,7 @@ const MAX_SPANS: usize = 4096;
 const INITIAL_BUFFER_BYTES: usize = 2048;
 
 /// The scan results of one request, one page of rows for each key range, while they are being built.
-struct SpanPages {
+struct SpanPagesBuilder {
     spec: ScanSpec,
     bypassed_locks: BypassedLocks,
     keys_only: bool,
@@ -44,28 +44,28 @@ struct SpanPages {
     /// The bytes of all keys and values read, including values omitted for `keys_only`.
     bytes: u64,
     /// The number of rows returned so far for the current key range.
-    rows: u64,
+    current_span_row_count: u64,
     has_large_value: bool,
-    missed_spans: usize,
+    cache_miss_count: usize,
 }
 
-impl SpanPages {
+impl SpanPagesBuilder {
     fn new(spec: ScanSpec, bypassed_locks: BypassedLocks, keys_only: bool) -> Self {
-        SpanPages {
+        SpanPagesBuilder {
             spec,
             bypassed_locks,
             keys_only,
             uses_cache: true,
             buffer: Vec::with_capacity(INITIAL_BUFFER_BYTES),
             bytes: 0,
-            rows: 0,
+            current_span_row_count: 0,
             has_large_value: false,
-            missed_spans: 0,
+            cache_miss_count: 0,
         }
     }
 
     fn is_full(&self) -> bool {
-        self.rows >= self.spec.limit || self.bytes >= self.spec.max_bytes
+        self.current_span_row_count >= self.spec.limit || self.bytes >= self.spec.max_bytes
     }
 
     #[inline]
@@ -73,7 +73,7 @@ impl SpanPages {
         packed::push(&mut self.buffer, key, if self.keys_only { &[] } else { value });
         self.bytes += (key.len() + value.len()) as u64;
         self.has_large_value |= value.len() > LARGEST_VALUE_BYTES;
-        self.rows += 1;
+        self.current_span_row_count += 1;
     }
 
     /// Returns the end of the range `rest` from which the scan continues: its start key, or its end key in reverse.
@@ -87,25 +87,29 @@ impl RequestContext<'_> {
     pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
         let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
-        let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
+        let spec = scan_spec_of(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let bypass = bypassed_locks(own, passed);
         let keys_only = false;
 
-        if self.any_replica {
-            let pages = SpanPages::new(spec, self.with_known_commits(bypass.clone()), keys_only);
+        if self.allows_follower_read {
+            let pages = SpanPagesBuilder::new(spec, self.with_known_committed_txns(bypass.clone()), keys_only);
             if let Some(reply) = Box::pin(self.scan_spans_as_follower(&spans, pages)).await? {
                 return Ok(reply);
             }
         }
 
-        let response = self.spans_as_leader(spans, SpanPages::new(spec, bypass, keys_only)).await?;
+        let response = self.scan_spans_as_leader(spans, SpanPagesBuilder::new(spec, bypass, keys_only)).await?;
         Ok(reply(Body::ScanSpans(response)))
     }
 
     /// Serves a plain scan: one with neither `pushdown` nor `changed_after`. Only such scans use the row cache.
     pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
-        let pages = SpanPages::new(spec(&request), bypassed_locks(request.own, request.passed), request.keys_only);
-        let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
+        let pages = SpanPagesBuilder::new(
+            scan_spec_of(&request),
+            bypassed_locks(request.own, request.passed),
+            request.keys_only,
+        );
+        let ScanSpansResponse { rows, mut pages, error } = self.scan_spans_as_leader(vec![range], pages).await?;
         if let Some(error) = error {
             return Ok(scan_error_reply(error));
         }
@@ -121,27 +125,31 @@ impl RequestContext<'_> {
     }
 
     /// Scans `spans` as a follower read. Returns `None` if the caller must serve them as a leader read instead.
-    async fn scan_spans_as_follower(&self, spans: &[KeyRange], pages: SpanPages) -> Result<Option<Reply>, RegionError> {
+    async fn scan_spans_as_follower(
+        &self,
+        spans: &[KeyRange],
+        pages: SpanPagesBuilder,
+    ) -> Result<Option<Reply>, RegionError> {
         let Some(snapshot) = self.follower_snapshot(pages.spec.read_ts).await else {
             return self.fall_back_to_leader();
         };
         check_spans(&snapshot.region, spans)?;
 
-        let pages = SpanPages { uses_cache: self.read_index.is_some(), ..pages };
+        let pages = SpanPagesBuilder { uses_cache: self.read_index.is_some(), ..pages };
         let response = self.read_spans(spans.to_vec(), pages, Some(snapshot)).await?;
         match response.error {
             Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_on_lock(),
             // The row cache is no snapshot, so the replica must still be readable.
-            _ if self.inner.store.applied(&self.target).is_none() => self.fall_back_to_leader(),
+            _ if self.inner.store.applied(&self.region_target).is_none() => self.fall_back_to_leader(),
             _ => Ok(Some(self.mark_as_follower_read(reply(Body::ScanSpans(response))))),
         }
     }
 
     /// Scans `spans` as the leader, after waiting for the writes in flight that may commit at or below the read.
-    async fn spans_as_leader(
+    async fn scan_spans_as_leader(
         &self,
         spans: Vec<KeyRange>,
-        mut pages: SpanPages,
+        mut pages: SpanPagesBuilder,
     ) -> Result<ScanSpansResponse, RegionError> {
         let preparation = self.prepare_read(pages.spec.read_ts, |concurrency, ts| {
             spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
@@ -151,7 +159,7 @@ impl RequestContext<'_> {
         }
 
         // Under the leader lease, a snapshot is taken only once the row cache cannot answer.
-        let (region, snapshot) = match self.inner.store.leased(&self.target) {
+        let (region, snapshot) = match self.inner.store.leased(&self.region_target) {
             Some(region) => (region, None),
             None => {
                 let snapshot = Box::pin(self.snapshot()).await?;
@@ -170,14 +178,14 @@ impl RequestContext<'_> {
     async fn read_spans(
         &self,
         spans: Vec<KeyRange>,
-        mut pages: SpanPages,
+        mut pages: SpanPagesBuilder,
         mut snapshot: Option<RegionSnapshot>,
     ) -> Result<ScanSpansResponse, RegionError> {
         let mut extents = Vec::with_capacity(spans.len());
         let mut error = None;
         for mut rest in spans {
             let start = pages.buffer.len();
-            pages.rows = 0;
+            pages.current_span_row_count = 0;
             let end = loop {
                 match self.read_span(&mut rest, &mut pages, snapshot.as_ref()) {
                     Ok(Some(end)) => break end,
@@ -190,7 +198,7 @@ impl RequestContext<'_> {
                 PageEnd::Done => None,
                 PageEnd::More(key) => Some(key),
                 // Return the rows before the lock first. The next request begins at the lock, and reports it.
-                PageEnd::Locked(_) if pages.rows > 0 => Some(pages.resume_key(&mut rest).clone()),
+                PageEnd::Locked(_) if pages.current_span_row_count > 0 => Some(pages.resume_key(&mut rest).clone()),
                 PageEnd::Locked(lock) => {
                     error = Some(KeyError { kind: Some(Kind::Locked(lock)) });
                     break;
@@ -216,7 +224,7 @@ impl RequestContext<'_> {
     fn read_span(
         &self,
         rest: &mut KeyRange,
-        pages: &mut SpanPages,
+        pages: &mut SpanPagesBuilder,
         snapshot: Option<&RegionSnapshot>,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
@@ -254,7 +262,7 @@ impl RequestContext<'_> {
                 (ScanStop::Unknown(key), Some(snapshot)) => (key, snapshot),
             };
 
-            match self.reader(snapshot).read(&key, read_ts, &pages.bypassed_locks)? {
+            match self.mvcc_reader(snapshot).read(&key, read_ts, &pages.bypassed_locks)? {
                 Ok(Some(value)) => pages.push(&key, &value),
                 Ok(None) => {}
                 Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
@@ -269,7 +277,7 @@ impl RequestContext<'_> {
     fn scan_uncached_part(
         &self,
         rest: &mut KeyRange,
-        pages: &mut SpanPages,
+        pages: &mut SpanPagesBuilder,
         snapshot: &RegionSnapshot,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
@@ -297,10 +305,10 @@ impl RequestContext<'_> {
     fn scan_engine(
         &self,
         rest: &KeyRange,
-        pages: &mut SpanPages,
+        pages: &mut SpanPagesBuilder,
         snapshot: &RegionSnapshot,
     ) -> Result<PageEnd, MvccError> {
-        let limit = pages.spec.limit - pages.rows;
+        let limit = pages.spec.limit - pages.current_span_row_count;
         let max_bytes = pages.spec.max_bytes - pages.bytes;
         let spec = ScanSpec { limit, max_bytes, ..pages.spec };
         let bypass = pages.bypassed_locks.clone();
@@ -309,13 +317,17 @@ impl RequestContext<'_> {
             Ok(())
         })?;
 
-        pages.missed_spans += 1;
-        let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
-        if pages.uses_cache && is_short && pages.missed_spans <= MAX_FILLS_PER_REQUEST {
+        pages.cache_miss_count += 1;
+        let is_short = pages.current_span_row_count <= SHORT_SCAN_ROWS
+            && pages.bytes < pages.spec.max_bytes
+            && !pages.has_large_value;
+        if pages.uses_cache && is_short && pages.cache_miss_count <= MAX_FILLS_PER_REQUEST {
             match &end {
-                PageEnd::Done => self.cache_span(&rest.start, &rest.end, spec.read_ts),
-                PageEnd::More(boundary) if spec.reverse => self.cache_span(boundary, &rest.end, spec.read_ts),
-                PageEnd::More(boundary) => self.cache_span(&rest.start, boundary, spec.read_ts),
+                PageEnd::Done => self.queue_span_for_caching(&rest.start, &rest.end, spec.read_ts),
+                PageEnd::More(boundary) if spec.reverse => {
+                    self.queue_span_for_caching(boundary, &rest.end, spec.read_ts)
+                }
+                PageEnd::More(boundary) => self.queue_span_for_caching(&rest.start, boundary, spec.read_ts),
                 PageEnd::Locked(_) => {}
             }
         }

@@ -28,15 +28,16 @@ const MAX_LOCKS_PER_PROPOSAL: usize = 1024;
 /// locks.
 const MAX_VISITED_RECORDS: usize = 16_384;
 /// A resolve takes no further run once its runs have this many keys.
-const MAX_UNPACK_KEYS: usize = 8192;
+const MAX_RUN_KEYS_PER_RESOLVE: usize = 8192;
 /// A resolve takes no further run once its runs have this many bytes.
-const MAX_UNPACK_BYTES: usize = 512 << 10;
-/// `MAX_UNPACK_KEYS` for a resolve that gives way to other transactions, whose writes wait for its engine batch.
-const MAX_PACED_UNPACK_KEYS: usize = 512;
+const MAX_RUN_BYTES_PER_RESOLVE: usize = 512 << 10;
+/// `MAX_RUN_KEYS_PER_RESOLVE` for a resolve that gives way to other transactions, whose writes wait for its engine
+/// batch.
+const MAX_RUN_KEYS_PER_PACED_RESOLVE: usize = 512;
 
 impl RequestContext<'_> {
     /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `latched`.
-    pub(super) async fn spill(
+    pub(super) async fn prewrite_spill_batch(
         &self,
         request: PrewriteRequest,
         sorted_rows: SortedRun,
@@ -47,22 +48,22 @@ impl RequestContext<'_> {
             self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut latched.snapshot.engine);
         }
         // With these bounds, the change feed's index can spare `prewrite_reader` its look-ups.
-        if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
-            self.bound_unknown_versions().await?;
+        if self.inner.caches.feed_index.lock().unknown_bounds_token().is_some() {
+            self.refresh_feed_ts_bound().await?;
         }
 
         let started_at = self.inner.clock.now();
         // A paced transaction pauses after each batch, so that it does not slow down the store's other commits.
-        let is_paced = self.inner.is_paced(request.start_ts);
+        let is_paced = self.inner.must_pace_bulk_work(request.start_ts);
 
         let owner = Timestamp(request.start_ts);
         let scope = lock_scope_of(&latched.snapshot);
         // Mark the region before the lock is written, so that no request can skip the search for it.
-        if request.mutations.iter().any(durable_row_lock::is_mutation) {
+        if request.mutations.iter().any(durable_row_lock::is_lock_mutation) {
             self.inner.row_locks.durable_lock_regions.insert(scope.region);
         }
 
-        let blocker = |key: &[u8], kind| self.row_blocker(key, kind, owner, scope);
+        let blocker = |key: &[u8], kind| self.txn_blocking_row_write(key, kind, owner, scope);
         let evaluation = {
             let reader = self.prewrite_reader(&latched.snapshot, keys, &request);
             match &request.sorted {
@@ -78,7 +79,7 @@ impl RequestContext<'_> {
         // A spill has no commit timestamp and ends no transaction: no in-memory locks to hold, no row locks to release.
         self.propose_and_release(latched, batch, None, None).await?;
         if is_paced {
-            self.pause_after(BulkWork::Spill, started_at, keys.len()).await;
+            self.pause_after_bulk_work(BulkWork::Spill, started_at, keys.len()).await;
         }
         Ok(PrewriteResponse { is_paced, ..response })
     }
@@ -106,11 +107,11 @@ impl RequestContext<'_> {
             ranges: Default::default(),
             since,
             until: Timestamp::MAX,
-            old_values: false,
+            wants_old_values: false,
             bypassed_txns: Vec::new(),
         };
 
-        let hints = self.inner.caches.feed.lock().complete_version_hints(&query);
+        let hints = self.inner.caches.feed_index.lock().complete_version_hints(&query);
         let has_no_newer_version = hints.is_some_and(|hints| !hints.may_have_version(&range, &query));
         let max_commit_ts = has_no_newer_version.then_some(since);
         Reader::for_keys(&*snapshot.engine, keys).with_max_commit_ts(max_commit_ts)
@@ -126,7 +127,7 @@ impl RequestContext<'_> {
     ) -> Result<Result<Bytes, MvccError>, RegionError> {
         let snapshot = self.snapshot().await?;
         let start_ts = Timestamp(request.start_ts);
-        let reader = self.reader(&snapshot);
+        let reader = self.mvcc_reader(&snapshot);
         let region = &snapshot.region;
 
         // `limit` counts the single locks to add if the range has no run.
@@ -142,7 +143,7 @@ impl RequestContext<'_> {
             return Err(RegionError::key_not_in_region(&range.start, region));
         }
 
-        let max_keys = if is_paced { MAX_PACED_UNPACK_KEYS } else { MAX_UNPACK_KEYS };
+        let max_keys = if is_paced { MAX_RUN_KEYS_PER_PACED_RESOLVE } else { MAX_RUN_KEYS_PER_RESOLVE };
         let search = match keys_of_runs(&reader, start_ts, &range, &region.range, max_keys) {
             Ok(keys) if keys.is_empty() && limit > 0 => reader.own_locks(start_ts, &range, limit, MAX_VISITED_RECORDS),
             // The range may have more locks anywhere, so it resumes at its start.
@@ -161,7 +162,7 @@ impl RequestContext<'_> {
     }
 
     /// Rolls a batch of a large transaction's stored writes back to a savepoint. The response has the key to resume at.
-    pub(super) async fn drop_generations(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn roll_back_spilled_writes(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
         let answer = |response| Ok(reply(Body::DropGenerations(response)));
         let refuse = |error| DropGenerationsResponse { error: Some(error), ..Default::default() };
 
@@ -189,13 +190,13 @@ impl RequestContext<'_> {
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS_PER_PROPOSAL, MAX_VISITED_RECORDS);
+        let page = self.mvcc_reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS_PER_PROPOSAL, MAX_VISITED_RECORDS);
         Ok(page.map(|(keys, resume)| (keys, resume.unwrap_or_default())))
     }
 }
 
 /// Returns the keys in `region_range` of a transaction's runs that overlap `range`. Takes whole runs, until they have
-/// `max_keys` keys or [`MAX_UNPACK_BYTES`].
+/// `max_keys` keys or [`MAX_RUN_BYTES_PER_RESOLVE`].
 fn keys_of_runs(
     reader: &Reader<'_>,
     start_ts: Timestamp,
@@ -204,15 +205,16 @@ fn keys_of_runs(
     max_keys: usize,
 ) -> Result<Vec<Bytes>, MvccError> {
     // The run of the first key goes first, or it might be dissolved for that key alone.
-    let first_run = reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::owner(run_key) == start_ts);
-    let later_runs = txn::runs::runs_of(reader, start_ts, range)
+    let first_run =
+        reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::run_owner_start_ts(run_key) == start_ts);
+    let later_runs = txn::runs::txn_runs_in_range(reader, start_ts, range)
         .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
     let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
 
     let mut keys = Vec::new();
     let mut bytes = 0;
     while keys.len() < max_keys
-        && bytes < MAX_UNPACK_BYTES
+        && bytes < MAX_RUN_BYTES_PER_RESOLVE
         && let Some(run) = runs.next().transpose()?
     {
         keys.extend(run.keys().filter(|key| region_range.contains(key)));

@@ -20,9 +20,9 @@ const MIN_DELAY: Duration = Duration::from_millis(1);
 /// A store's count of running requests, and its flow control.
 #[derive(Default)]
 pub(super) struct WriteThrottle {
-    control: Mutex<FlowControl>,
-    delayed_ms: AtomicU64,
-    in_flight: AtomicUsize,
+    flow_control: Mutex<FlowControl>,
+    total_delay_ms: AtomicU64,
+    running_requests: AtomicUsize,
 }
 
 /// A permit for one of the `MAX_CONCURRENT_REQUESTS` concurrent requests.
@@ -37,9 +37,9 @@ impl Drop for RequestPermit<'_> {
 impl WriteThrottle {
     /// Returns a permit, or `None` if too many requests are running.
     pub(super) fn admit(&self) -> Option<RequestPermit<'_>> {
-        let running_count = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        let running_count = self.running_requests.fetch_add(1, Ordering::Relaxed);
         // The permit exists even for a refused request, so that dropping it takes the count back.
-        let permit = RequestPermit(&self.in_flight);
+        let permit = RequestPermit(&self.running_requests);
         (running_count < MAX_CONCURRENT_REQUESTS).then_some(permit)
     }
 }
@@ -47,41 +47,42 @@ impl WriteThrottle {
 impl Service {
     /// Milliseconds by which flow control has delayed writes since the start, summed over all writes.
     pub fn write_delay_ms(&self) -> u64 {
-        self.inner.throttle.delayed_ms.load(Ordering::Relaxed)
+        self.inner.throttle.total_delay_ms.load(Ordering::Relaxed)
     }
 
     /// Returns the highest commit timestamp of the users' rows that this store has written since it started.
     pub fn newest_commit(&self) -> Timestamp {
-        self.inner.newest_commit()
+        self.inner.max_commit_ts()
     }
 }
 
 impl Inner {
-    fn newest_commit(&self) -> Timestamp {
+    fn max_commit_ts(&self) -> Timestamp {
         Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed))
     }
 
-    /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::is_paced`].
-    pub(super) fn is_paced(&self, own_ts: u64) -> bool {
-        self.throttle.control.lock().is_paced(self.clock.now(), self.newest_commit(), Timestamp(own_ts))
+    /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::must_pace_bulk_work`].
+    pub(super) fn must_pace_bulk_work(&self, own_ts: u64) -> bool {
+        self.throttle.flow_control.lock().must_pace_bulk_work(self.clock.now(), self.max_commit_ts(), Timestamp(own_ts))
     }
 }
 
 impl RequestContext<'_> {
     /// Leaves the store to other transactions, after paced `work` on `keys` keys since `started_at`.
-    pub(super) async fn pause_after(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
+    pub(super) async fn pause_after_bulk_work(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
         let now = self.inner.clock.now();
-        let pause = self.inner.throttle.control.lock().pause_after(now, work, now.since(started_at), keys);
+        let pause =
+            self.inner.throttle.flow_control.lock().pause_after_bulk_work(now, work, now.since(started_at), keys);
         if pause >= MIN_DELAY {
             self.inner.clock.sleep(pause).await;
         }
     }
 
     /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
-    pub(super) async fn throttle(&self, bytes: usize) {
+    pub(super) async fn throttle_write(&self, bytes: usize) {
         let inner = self.inner;
-        let region = self.target.region;
-        let control = &inner.throttle.control;
+        let region = self.region_target.region;
+        let control = &inner.throttle.flow_control;
         // Any write is delayed while the engine's compaction is behind. A large one also depends on how far replication
         // lags.
         let debt = inner.store.compaction_debt();
@@ -93,7 +94,7 @@ impl RequestContext<'_> {
         };
 
         if delay >= MIN_DELAY {
-            inner.throttle.delayed_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
+            inner.throttle.total_delay_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
             inner.clock.sleep(delay).await;
         }
     }

@@ -25,10 +25,10 @@ const MAX_SPANS: usize = 4096;
 impl RequestContext<'_> {
     /// Checks that a serializable transaction's reads are unchanged at `request.at_ts`. Like a read, this makes later
     /// commits on the store choose a timestamp that is not lower.
-    pub(super) async fn validate(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn validate_serializable_reads(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Validate(response));
         let refuse = |error| answer(ValidateResponse { error: Some(error), ..Default::default() });
-        let spans = match spans_of(&request.spans) {
+        let spans = match decode_and_check_spans(&request.spans) {
             Ok(spans) => spans,
             Err(fault) => return Ok(refuse(fault.into())),
         };
@@ -37,7 +37,7 @@ impl RequestContext<'_> {
         if !self.inner.planted_bug.has(Planted::ValidateWithoutMaxTs) {
             let own_start_ts = Timestamp(request.start_ts);
             let in_flight =
-                |concurrency: &ConcurrencyManager, ts| first_in_flight(concurrency, own_start_ts, &spans, ts);
+                |concurrency: &ConcurrencyManager, ts| first_in_flight_write(concurrency, own_start_ts, &spans, ts);
             if let Err(refusal) = self.prepare_read(Timestamp(request.at_ts), in_flight).await? {
                 return Ok(refuse(refusal));
             }
@@ -53,7 +53,7 @@ impl RequestContext<'_> {
             return Ok(refuse(refusal));
         }
 
-        Ok(match txn::validate(&self.reader(&snapshot), &request) {
+        Ok(match txn::validate(&self.mvcc_reader(&snapshot), &request) {
             Ok(response) => answer(response),
             Err(fault) => refuse(fault.into()),
         })
@@ -61,9 +61,13 @@ impl RequestContext<'_> {
 
     /// Handles a transaction's request to come earlier in the serial order than its commit timestamp. The request is
     /// refused if the transaction's writes conflict with reads on this node (`client/reorder.rs`).
-    pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
-        let accepted =
-            self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.handle_reorder_request(request));
+    pub(super) fn handle_reorder_request(&self, request: ReorderRequest) -> Reply {
+        let accepted = self
+            .inner
+            .node_services
+            .conflict_tracker
+            .get()
+            .is_some_and(|conflicts| conflicts.handle_reorder_request(request));
         reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
@@ -76,7 +80,7 @@ impl RequestContext<'_> {
         latched: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
         let refuse = |fault: MvccError| Ok(PrewriteResponse { errors: vec![fault.into()], ..Default::default() });
-        let spans = match spans_of(&request.reads) {
+        let spans = match decode_and_check_spans(&request.reads) {
             Ok(spans) => spans,
             Err(fault) => return refuse(fault),
         };
@@ -96,14 +100,14 @@ impl RequestContext<'_> {
 
         // Writes that chose their timestamps earlier may change what was read. Later ones commit after this one.
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(choice, span)) {
-            self.before_deadline("waiting for a write in flight", write.done()).await?;
+            self.await_with_deadline("waiting for a write in flight", write.done()).await?;
         }
 
         // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has
         // changed since the first snapshot, the proposal is refused.
         let snapshot = self.snapshot().await?;
         if let Err(refusal) = self.check_safe_point(owner).await? {
-            return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refusal) {
+            return Ok(match txn::prewrite_too_old(&self.mvcc_reader(&snapshot), &request, refusal) {
                 Ok(response) => response,
                 Err(fault) => txn::prewrite_failed(fault.into()),
             });
@@ -111,9 +115,9 @@ impl RequestContext<'_> {
         check_spans(&snapshot.region, &spans)?;
 
         let scope = lock_scope_of(&latched.snapshot);
-        let blocker = |mutation: &Mutation| self.write_blocker(mutation, owner, scope);
+        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
         let evaluate = || {
-            let reader = self.reader(&snapshot);
+            let reader = self.mvcc_reader(&snapshot);
             let (batch, response) = txn::prewrite(&reader, &request, PrewriteMode::OnePc(commit_ts), &blocker)?;
             // The prewrite has failed, or an earlier attempt has done it, so there is nothing to validate for.
             if batch.is_empty() {
@@ -142,7 +146,7 @@ impl RequestContext<'_> {
 }
 
 /// Converts a request's spans, and checks that they are sorted, disjoint, non-empty and not too many.
-fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError> {
+fn decode_and_check_spans(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError> {
     let spans: Vec<KeyRange> = spans.iter().cloned().map(KeyRange::from).collect();
     let are_disjoint = |pair: &[KeyRange]| !pair[0].end.is_empty() && pair[0].end <= pair[1].start;
     if spans.len() > MAX_SPANS || spans.iter().any(KeyRange::is_empty) || !spans.windows(2).all(are_disjoint) {
@@ -151,7 +155,7 @@ fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError>
     Ok(spans)
 }
 
-fn first_in_flight(
+fn first_in_flight_write(
     concurrency: &ConcurrencyManager,
     own_start_ts: Timestamp,
     spans: &[KeyRange],

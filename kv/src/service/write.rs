@@ -24,8 +24,9 @@ use crate::{
 };
 
 use super::{
-    RequestContext, callers::WriteGuard, check_keys, decided_commits::DecidedCommitGuard, latch_table::LatchGuard,
-    lock_table::ReleaseOnApply, locking::lock_scope_of, proposal::Proposal, read::reply, safe_point::PrewriteGuard,
+    RequestContext, callers::RunningWriteGuard, check_keys_in_region, decided_commits::DecidedCommitGuard,
+    latch_table::LatchGuard, lock_table::LocksToReleaseOnApply, locking::lock_scope_of, proposal::Proposal,
+    read::reply, safe_point::PrewriteGuard,
 };
 
 /// A write's latches, and the snapshot taken under them.
@@ -34,7 +35,7 @@ pub(super) struct LatchedSnapshot {
     pub(super) snapshot: RegionSnapshot,
     /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
     prewrite_guard: Option<PrewriteGuard>,
-    write_guard: WriteGuard,
+    write_guard: RunningWriteGuard,
     decided_commit: Option<DecidedCommitGuard>,
     /// The sorted keys of a prewrite, which speculative reads must not miss.
     prewritten_keys: Option<Vec<Bytes>>,
@@ -44,21 +45,21 @@ impl RequestContext<'_> {
     /// Checks a transaction's writes for conflicts, and stores them: as locks, or in a 1PC as committed versions.
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
-        self.throttle(prewrite_bytes(&request)).await;
+        self.throttle_write(prewrite_bytes(&request)).await;
 
         // The client may leave it to this store to fetch the lower bound of the commit timestamp from PD.
         if request.leader_takes_floor {
             self.fetch_min_commit_ts(&mut request).await?;
         }
         let highest_ts = Timestamp(request.start_ts.max(request.min_commit_ts).max(request.validated_ts));
-        if let Err(refusal) = self.check_timestamp(highest_ts).await? {
+        if let Err(refusal) = self.reject_future_ts(highest_ts).await? {
             return Ok(answer(txn::prewrite_failed(refusal)));
         }
 
         // The client read these rows from a follower, without locking them here, so the leader's row cache may lack
         // them. Queue them for loading.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
-            self.cache_rows([(&write.key, write.value.len())].into_iter());
+            self.queue_rows_for_caching([(&write.key, write.value.len())].into_iter());
             if self.inner.planted_bug.has(Planted::TrustSpeculativeRead) {
                 write.is_speculative = false;
                 write.seen_ts = u64::MAX;
@@ -72,7 +73,7 @@ impl RequestContext<'_> {
 
         // Register the write before the safe point is checked below. Then garbage collection either waits for this
         // write, or has already raised the safe point that refuses it.
-        let prewrite_guard = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
+        let prewrite_guard = self.inner.safe_point_lease.register_prewrite(Timestamp(request.start_ts));
         let latched = LatchedSnapshot {
             prewrite_guard: Some(prewrite_guard),
             prewritten_keys: Some(keys.clone()),
@@ -82,10 +83,10 @@ impl RequestContext<'_> {
         // Leases are awaited under the latches, because a write in flight holds new read leases off.
         self.wait_for_read_leases(&keys).await?;
         self.wait_for_grace_period(&latched.snapshot, &keys).await?;
-        self.look_for_durable_locks(&latched.snapshot);
+        self.detect_durable_locks(&latched.snapshot);
 
         if let Err(refusal) = self.check_safe_point(Timestamp(request.start_ts)).await? {
-            let response = txn::prewrite_too_old(&self.reader(&latched.snapshot), &request, refusal)
+            let response = txn::prewrite_too_old(&self.mvcc_reader(&latched.snapshot), &request, refusal)
                 .unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
             return Ok(answer(response));
         }
@@ -93,7 +94,7 @@ impl RequestContext<'_> {
         // Two kinds have their own paths: a batch that a large transaction writes before COMMIT, and a serializable
         // 1PC.
         if request.spill > 0 {
-            return self.spill(request, sorted_rows, &keys, latched).await.map(answer);
+            return self.prewrite_spill_batch(request, sorted_rows, &keys, latched).await.map(answer);
         }
         if !request.reads.is_empty() && request.try_one_pc {
             return self.validate_and_commit_1pc(request, keys, latched).await.map(answer);
@@ -102,7 +103,7 @@ impl RequestContext<'_> {
         let (mode, memory_locks) = self.choose_prewrite_mode(&latched.snapshot, &keys, &request).await?;
         let owner = Timestamp(request.start_ts);
         let scope = lock_scope_of(&latched.snapshot);
-        let blocker = |mutation: &Mutation| self.write_blocker(mutation, owner, scope);
+        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
         let evaluation =
             txn::prewrite(&self.prewrite_reader(&latched.snapshot, &keys, &request), &request, mode, &blocker);
         let (batch, response) = match evaluation {
@@ -141,7 +142,7 @@ impl RequestContext<'_> {
     /// Fetches a timestamp from PD on the client's behalf, and makes it the request's `min_commit_ts`.
     async fn fetch_min_commit_ts(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
-        request.newest_reads = self.inner.concurrency.newest_reads().read_counter();
+        request.newest_reads = self.inner.concurrency.newest_read_tracker().read_counter();
         if !self.inner.planted_bug.has(Planted::SkipLeaderFloor) {
             request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
         }
@@ -185,7 +186,7 @@ impl RequestContext<'_> {
 
     /// Returns the transaction whose row lock conflicts with `write`, if any. Returns timestamp zero (an unknown
     /// transaction) if the writer had to keep its own row lock (`Mutation::guard`), but has lost it.
-    pub(super) fn write_blocker(
+    pub(super) fn txn_blocking_mutation(
         &self,
         write: &Mutation,
         owner: Timestamp,
@@ -195,19 +196,23 @@ impl RequestContext<'_> {
         let is_lost = write.guard.is_some_and(|guard| {
             !row_locks.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), scope)
         });
-        if is_lost { Some(Timestamp::ZERO) } else { self.row_blocker(&write.key, write.kind(), owner, scope) }
+        if is_lost {
+            Some(Timestamp::ZERO)
+        } else {
+            self.txn_blocking_row_write(&write.key, write.kind(), owner, scope)
+        }
     }
 
     /// Returns the transaction whose row lock, in memory or durable, conflicts with a write of `key` by `owner`.
-    pub(super) fn row_blocker(
+    pub(super) fn txn_blocking_row_write(
         &self,
         key: &[u8],
         kind: MutationKind,
         owner: Timestamp,
         scope: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
-        let mode = row_lock_of(kind);
-        self.inner.row_locks.blocker(key, owner, mode, scope).or_else(|| self.durable_blocker(key, mode))
+        let mode = row_lock_mode_of(kind);
+        self.inner.row_locks.blocking_txn(key, owner, mode, scope).or_else(|| self.durable_lock_owner(key, mode))
     }
 
     fn was_read_since(&self, memory_locks: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
@@ -233,7 +238,7 @@ impl RequestContext<'_> {
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
-        let fresh = self.before_deadline("asking PD for a timestamp", self.inner.pd_time.fresh_ts()).await?;
+        let fresh = self.await_with_deadline("asking PD for a timestamp", self.inner.pd_time.fresh_ts()).await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
 
@@ -247,9 +252,9 @@ impl RequestContext<'_> {
         if !concurrency.is_synced(region, leadership) {
             // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
             if self.is_in_grace_period(snapshot) {
-                concurrency.raise(self.bound_unknown_versions().await?)
+                concurrency.raise(self.refresh_feed_ts_bound().await?)
             } else {
-                concurrency.sync(region, leadership, self.bound_unknown_versions().await?)
+                concurrency.sync(region, leadership, self.refresh_feed_ts_bound().await?)
             }
         }
         Ok(())
@@ -258,17 +263,17 @@ impl RequestContext<'_> {
     /// Turns a transaction's locks on the requested keys into versions, and releases its row locks on them.
     pub(super) async fn commit(&self, request: CommitRequest) -> Result<Reply, RegionError> {
         let refuse = |error| CommitResponse { error: Some(error), commit_ts: 0 };
-        if let Err(refusal) = self.check_timestamp(Timestamp(request.commit_ts)).await? {
+        if let Err(refusal) = self.reject_future_ts(Timestamp(request.commit_ts)).await? {
             return Ok(reply(Body::Commit(refuse(refusal))));
         }
-        if let Err(fault) = check_order(&request.keys) {
+        if let Err(fault) = check_sorted_and_distinct(&request.keys) {
             return Ok(reply(Body::Commit(refuse(fault.into()))));
         }
 
         let owner = Timestamp(request.start_ts);
         let request = std::sync::Arc::new(request);
         let mut latched = self.latch_and_snapshot(&request.keys).await?;
-        let (batch, response) = txn::commit(&self.reader(&latched.snapshot), &request)
+        let (batch, response) = txn::commit(&self.mvcc_reader(&latched.snapshot), &request)
             .unwrap_or_else(|fault| (Batch::default(), refuse(fault.into())));
 
         // If the transaction is durably committed already, readers and waiters need not wait for this Raft round.
@@ -300,7 +305,7 @@ impl RequestContext<'_> {
 
     /// Returns a transaction's status from its primary key. May roll it back if it has expired, or push its commit
     /// above the caller's snapshot (`pass_ts`, where 0 asks for no push).
-    pub(super) async fn check_txn(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn check_txn_status(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
         // A push has made this transaction's commit fail once, and further ones could starve it.
         if self.inner.caches.pushed_commits.lock().contains(request.start_ts) {
             request.pass_ts = 0;
@@ -317,7 +322,7 @@ impl RequestContext<'_> {
         Ok(reply(Body::CheckTxn(response)))
     }
 
-    pub(super) async fn check_secondaries(&self, request: CheckSecondariesRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn check_secondary_locks(&self, request: CheckSecondariesRequest) -> Result<Reply, RegionError> {
         let refuse = |error| CheckSecondariesResponse { outcome: None, error: Some(error) };
         let evaluate = |reader: &Reader<'_>| {
             let (batch, response) = txn::check_secondaries(reader, &request)?;
@@ -329,12 +334,13 @@ impl RequestContext<'_> {
     }
 
     /// Commits or rolls back the locks of a transaction whose outcome is known.
-    pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn resolve_locks(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
         let started_at = self.inner.clock.now();
         // Committing a large transaction's range of locks pauses after each batch, so that other commits get their
         // turn.
-        let is_paced = request.range.is_some() && request.commit_ts > 0 && self.inner.is_paced(request.commit_ts);
+        let is_paced =
+            request.range.is_some() && request.commit_ts > 0 && self.inner.must_pace_bulk_work(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
@@ -348,12 +354,12 @@ impl RequestContext<'_> {
             self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await?;
 
         if is_paced {
-            self.pause_after(BulkWork::Resolve, started_at, request.keys.len()).await;
+            self.pause_after_bulk_work(BulkWork::Resolve, started_at, request.keys.len()).await;
         }
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
-    pub(super) async fn heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn txn_heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {
         let refuse = |error| HeartbeatTxnResponse { error: Some(error), ttl_ms: 0 };
         let keys = std::slice::from_ref(&request.primary);
         let response = self.run_write_command(keys, None, |reader| txn::heartbeat(reader, &request), refuse).await?;
@@ -369,18 +375,18 @@ impl RequestContext<'_> {
 
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire_all()).await?;
+        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        self.check_read_leases(&snapshot, &range)?;
+        self.refuse_if_read_leased(&snapshot, &range)?;
 
         let mut batch = Batch::default();
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
-        let recent_write = self.recent_write(&snapshot, None);
+        let recent_write = self.recent_write_guard(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, latch_guard))).await?;
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
@@ -395,16 +401,16 @@ impl RequestContext<'_> {
         evaluate: impl FnOnce(&Reader<'_>) -> Result<(Batch, R), MvccError>,
         refuse: impl FnOnce(KeyError) -> R,
     ) -> Result<R, RegionError> {
-        if let Err(fault) = check_order(keys) {
+        if let Err(fault) = check_sorted_and_distinct(keys) {
             return Ok(refuse(fault.into()));
         }
 
         let latched = self.latch_and_snapshot(keys).await?;
-        let evaluation = evaluate(&self.reader(&latched.snapshot));
+        let evaluation = evaluate(&self.mvcc_reader(&latched.snapshot));
         let (batch, response) = match evaluation {
             Ok(evaluation) => evaluation,
             Err(fault) => {
-                tracing::error!(region = %self.target.region, %fault, "stored transactions can't be read");
+                tracing::error!(region = %self.region_target.region, %fault, "stored transactions can't be read");
                 return Ok(refuse(fault.into()));
             }
         };
@@ -417,12 +423,12 @@ impl RequestContext<'_> {
     /// Takes the latches of the sorted `keys`, and then a snapshot, which therefore has every earlier write of them.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
         debug_assert!(keys.is_sorted(), "the caller has checked the order of the keys");
-        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.acquire(keys)).await?;
-        let write_guard = self.begin_write()?;
+        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(keys)).await?;
+        let write_guard = self.register_running_write()?;
         let snapshot = self.snapshot().await?;
 
         // The keys are sorted, so all lie in the region if the first and the last do.
-        check_keys(&snapshot.region, keys.first().into_iter().chain(keys.last()).map(|key| &key[..]))?;
+        check_keys_in_region(&snapshot.region, keys.first().into_iter().chain(keys.last()).map(|key| &key[..]))?;
         Ok(LatchedSnapshot {
             latch_guard,
             snapshot,
@@ -433,7 +439,7 @@ impl RequestContext<'_> {
         })
     }
 
-    pub(super) fn reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
+    pub(super) fn mvcc_reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
         Reader::new(snapshot.engine.as_ref())
     }
 
@@ -444,21 +450,21 @@ impl RequestContext<'_> {
         latched: LatchedSnapshot,
         mut batch: Batch,
         memory_locks: Option<MemoryLockGuard>,
-        row_lock_release: Option<ReleaseOnApply>,
+        row_lock_release: Option<LocksToReleaseOnApply>,
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
             return Ok(());
         }
 
         // A key has at most one lock, so a run must give up each key whose lock the batch changes.
-        if let Err(fault) = txn::dissolve_runs(&self.reader(&latched.snapshot), &mut batch) {
-            self.inner.store.read_failed(self.target.region);
+        if let Err(fault) = txn::dissolve_runs(&self.mvcc_reader(&latched.snapshot), &mut batch) {
+            self.inner.store.read_failed(self.region_target.region);
             return Err(RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS));
         }
 
         let LatchedSnapshot { latch_guard, snapshot, prewrite_guard, write_guard, decided_commit, prewritten_keys } =
             latched;
-        let recent_write = prewritten_keys.map(|keys| self.recent_write(&snapshot, Some(&keys)));
+        let recent_write = prewritten_keys.map(|keys| self.recent_write_guard(&snapshot, Some(&keys)));
         let unlocks_if_refused = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let on_outcome = move |is_applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
@@ -484,12 +490,12 @@ impl RequestContext<'_> {
     ) -> Result<(), RegionError> {
         let inner = self.inner;
         // The batch was computed in the snapshot's term. In a later one, another leader may have written in between.
-        let target = Target { term: Some(snapshot.term), ..self.target };
+        let target = Target { term: Some(snapshot.term), ..self.region_target };
         let proposal = Proposal::start(inner.store.clone(), inner.spawner.clone(), target, batch, on_outcome);
 
         // For latency accounting, replication counts as one round trip if the region has other replicas.
         let mark = PathMark::now();
-        let outcome = self.before_deadline("replicating", proposal).await;
+        let outcome = self.await_with_deadline("replicating", proposal).await;
         mark.record(u64::from(snapshot.region.peers.len() > 1));
 
         match outcome {
@@ -512,7 +518,7 @@ fn prewrite_bytes(request: &PrewriteRequest) -> usize {
 fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), MvccError> {
     let Some(writes) = &request.sorted else {
         let keys = Vec::from_iter(request.mutations.iter().map(|mutation| mutation.key.clone()));
-        check_order(&keys)?;
+        check_sorted_and_distinct(&keys)?;
         return Ok((keys, SortedRun::default()));
     };
 
@@ -525,7 +531,7 @@ fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), M
 }
 
 /// Returns the row lock mode that a write of this kind counts as, when it is checked against others' row locks.
-fn row_lock_of(kind: MutationKind) -> RowLockMode {
+fn row_lock_mode_of(kind: MutationKind) -> RowLockMode {
     match kind {
         MutationKind::Put => RowLockMode::NoKeyUpdate,
         MutationKind::Insert | MutationKind::Delete | MutationKind::Lock => RowLockMode::Update,
@@ -534,7 +540,7 @@ fn row_lock_of(kind: MutationKind) -> RowLockMode {
 
 /// Checks that `keys` are sorted and distinct. A duplicate would be evaluated twice against the same snapshot, so a
 /// commit would try to turn its lock into a version twice.
-fn check_order(keys: &[Bytes]) -> Result<(), MvccError> {
+fn check_sorted_and_distinct(keys: &[Bytes]) -> Result<(), MvccError> {
     match keys.windows(2).find(|pair| pair[0] >= pair[1]) {
         Some(pair) => Err(MvccError::corrupt(&pair[1], "the keys of a request are not sorted, or not distinct")),
         None => Ok(()),

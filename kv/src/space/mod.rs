@@ -104,13 +104,13 @@ pub struct Namespaces {
     cache: Arc<RwLock<BTreeMap<String, Namespace>>>,
 }
 
-fn corrupt(description: &str) -> SpaceError {
+fn corruption_error(description: &str) -> SpaceError {
     SpaceError::Kv(Error::Corrupt(format!("{description} of the public KV service does not decode")))
 }
 
 /// Decodes the record of a key in a strong namespace, if it has one.
 fn decode_value(record: Option<Bytes>) -> Result<Option<Bytes>> {
-    record.map(|record| keys::decode_value(record).ok_or_else(|| corrupt("a value"))).transpose()
+    record.map(|record| keys::decode_value(record).ok_or_else(|| corruption_error("a value"))).transpose()
 }
 
 /// Checks that a key's length is within the limits.
@@ -167,10 +167,10 @@ impl Namespaces {
     /// Creates a namespace. Also succeeds if it already exists in the same mode.
     pub async fn create(&self, name: &str, mode: Mode) -> Result<Namespace> {
         keys::check_name(name).map_err(SpaceError::Bad)?;
-        let mut retry = self.client.retry();
+        let mut retry = self.client.new_retry_state();
         loop {
             match self.try_create(name, mode).await {
-                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
         }
@@ -181,7 +181,8 @@ impl Namespaces {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
-            let (existing_mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
+            let (existing_mode, keyspace) =
+                keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
             let namespace = self.cache_namespace(Namespace { name: name.into(), mode: existing_mode, keyspace });
             return if existing_mode == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }
@@ -212,7 +213,7 @@ impl Namespaces {
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let record = self.client.get_latest(&keys::registry_key(name)).await?;
         let record = record.ok_or_else(|| SpaceError::NoNamespace(name.into()))?;
-        let (mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
+        let (mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
         Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
@@ -225,7 +226,7 @@ impl Namespaces {
             for (key, record) in page.rows {
                 let name = keys::decode(&key).and_then(|name| String::from_utf8(name.to_vec()).ok());
                 let namespace = name.zip(keys::decode_namespace(&record));
-                let (name, (mode, keyspace)) = namespace.ok_or_else(|| corrupt("a namespace"))?;
+                let (name, (mode, keyspace)) = namespace.ok_or_else(|| corruption_error("a namespace"))?;
                 namespaces.push(Namespace { name, mode, keyspace });
             }
         }
@@ -252,10 +253,10 @@ impl Namespaces {
     /// Applies `changes` atomically.
     pub async fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<()> {
         check_changes(changes)?;
-        let mut retry = self.client.retry();
+        let mut retry = self.client.new_retry_state();
         loop {
             match self.try_write(namespace, changes).await {
-                Err(error) if error.is_retryable() => retry.pause(error).await?,
+                Err(error) if error.is_retryable() => retry.back_off(error).await?,
                 other => return Ok(other?),
             }
         }
@@ -280,10 +281,10 @@ impl Namespaces {
     ) -> Result<std::result::Result<(), Option<Bytes>>> {
         check_changes(&[(key.clone(), value.cloned())])?;
         let key = keys::encode(namespace.keyspace, key);
-        let mut retry = self.client.retry();
+        let mut retry = self.client.new_retry_state();
         loop {
             match self.try_compare_and_swap(&key, expected, value).await {
-                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
         }
@@ -314,7 +315,7 @@ impl Namespaces {
         let mut page = self.scan_stored(namespace, query).await?;
         if !query.keys_only {
             for (_, record) in &mut page.rows {
-                *record = keys::decode_value(std::mem::take(record)).ok_or_else(|| corrupt("a value"))?;
+                *record = keys::decode_value(std::mem::take(record)).ok_or_else(|| corruption_error("a value"))?;
             }
         }
         Ok(page)
@@ -348,7 +349,7 @@ impl Namespaces {
                 } else {
                     range.start = after(&key);
                 }
-                page.rows.push((keys::decode(&key).ok_or_else(|| corrupt("a key"))?, value));
+                page.rows.push((keys::decode(&key).ok_or_else(|| corruption_error("a key"))?, value));
             }
 
             if page.rows.len() >= limit || bytes >= PAGE_BYTES_ABOUT {
@@ -399,23 +400,23 @@ impl Namespaces {
     /// Merges timestamped writes into an eventually consistent namespace. A write older than the stored one has no
     /// effect.
     pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
-        let mut retry = self.client.retry();
+        let mut retry = self.client.new_retry_state();
         loop {
-            match self.try_merge(keyspace, writes).await {
-                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
+            match self.try_merge_newer_writes(keyspace, writes).await {
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
         }
     }
 
     /// Makes one attempt of [`Namespaces::merge`]: stores each write that is newer than its key's stored one.
-    async fn try_merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
+    async fn try_merge_newer_writes(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
         let records = txn.get_many(&stored_keys).await?;
 
         for ((key, record), (_, write)) in stored_keys.into_iter().zip(records).zip(writes) {
-            let decode = |record| StampedWrite::decode(record).ok_or_else(|| corrupt("an eventual value"));
+            let decode = |record| StampedWrite::decode(record).ok_or_else(|| corruption_error("an eventual value"));
             let stored_write = record.map(decode).transpose()?;
             if write.beats(stored_write.as_ref()) {
                 txn.put(key, write.encode())?;

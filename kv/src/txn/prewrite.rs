@@ -18,7 +18,7 @@ use crate::{
     mvcc::{Lock, MvccError, Reader, WriteKind, version::full_record},
 };
 
-use super::{key_error, runs::RunPacker};
+use super::{key_error, runs::RunLockBuilder};
 
 /// The kind of records that a prewrite writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum PrewriteMode {
 
 /// A lock that an earlier attempt of the same prewrite has written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnLock {
+pub(super) struct EarlierAttemptLock {
     /// The lock's minimum commit timestamp.
     min_commit_ts: Timestamp,
     /// Whether it is an async-commit lock.
@@ -44,7 +44,7 @@ pub(super) struct OwnLock {
 /// The reason why a key is not prewritten.
 pub(super) enum PrewriteConflict {
     /// The transaction has already locked the key.
-    OwnLock(OwnLock),
+    OwnLock(EarlierAttemptLock),
     /// The prewrite fails with this error.
     Error(Kind),
 }
@@ -95,9 +95,10 @@ pub fn prewrite(
     }
 
     let mut batch = Batch::default();
-    let mut packer = RunPacker::new(request);
+    let mut packer = RunLockBuilder::new(request);
     // Locks from an earlier attempt keep their `min_commit_ts`, because other clients may already have relied on it.
-    let new_lock = OwnLock { min_commit_ts: lowest_commit_ts, is_async_commit: matches!(mode, PrewriteMode::Async(_)) };
+    let new_lock =
+        EarlierAttemptLock { min_commit_ts: lowest_commit_ts, is_async_commit: matches!(mode, PrewriteMode::Async(_)) };
     let mut min_commit_ts = Timestamp::ZERO;
     let mut all_locks_are_async = true;
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
@@ -212,14 +213,14 @@ pub(super) fn prewrite_conflict(
 
 /// Checks the lock that an earlier attempt of `request` has left on `key`. It must be of the kind that the request asks
 /// for, async or two-phase, unless the leader may have fallen back from 1PC or async commit to two-phase.
-fn check_own_lock(key: &[u8], lock: &Lock, request: &PrewriteRequest) -> Result<OwnLock, MvccError> {
+fn check_own_lock(key: &[u8], lock: &Lock, request: &PrewriteRequest) -> Result<EarlierAttemptLock, MvccError> {
     let is_async_commit = lock.secondaries.is_some();
     let may_have_fallen_back =
         request.try_one_pc || (!is_async_commit && (request.validated_ts != 0 || request.needs_lock_lease));
     if is_async_commit != request.async_commit && !may_have_fallen_back {
         return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     }
-    Ok(OwnLock { min_commit_ts: lock.min_commit_ts, is_async_commit })
+    Ok(EarlierAttemptLock { min_commit_ts: lock.min_commit_ts, is_async_commit })
 }
 
 /// Adds the record of one mutation to `batch`: a version for a 1PC, and otherwise a lock.

@@ -49,7 +49,7 @@ impl<'a> From<&'a Mutation> for NewLock<'a> {
 }
 
 /// Collects the locks that a two-phase prewrite puts on keys without a lock, and packs them into runs.
-pub(super) struct RunPacker<'a> {
+pub(super) struct RunLockBuilder<'a> {
     request: &'a PrewriteRequest,
     /// The part of each lock that follows [`lock::run_header`], one after the other.
     lock_suffixes: Vec<u8>,
@@ -57,9 +57,9 @@ pub(super) struct RunPacker<'a> {
     entries: Vec<(&'a [u8], std::ops::Range<usize>)>,
 }
 
-impl<'a> RunPacker<'a> {
+impl<'a> RunLockBuilder<'a> {
     pub(super) fn new(request: &'a PrewriteRequest) -> Self {
-        RunPacker { request, lock_suffixes: Vec::new(), entries: Vec::new() }
+        RunLockBuilder { request, lock_suffixes: Vec::new(), entries: Vec::new() }
     }
 
     pub(super) fn push(&mut self, key: &'a [u8], lock: NewLock<'_>) {
@@ -112,23 +112,24 @@ impl<'a> RunPacker<'a> {
 }
 
 /// Returns the start timestamp of the transaction that owns the run under `run_key`.
-pub(crate) fn owner(run_key: &[u8]) -> Timestamp {
+pub(crate) fn run_owner_start_ts(run_key: &[u8]) -> Timestamp {
     Timestamp(run_key.last_chunk().map_or(0, |id| (u128::from_be_bytes(*id) >> 64) as u64))
 }
 
 /// Returns a transaction's runs that overlap `range`. Each is read when the iterator reaches it.
-pub(crate) fn runs_of(
+pub(crate) fn txn_runs_in_range(
     reader: &Reader<'_>,
     start_ts: Timestamp,
     range: &KeyRange,
 ) -> impl Iterator<Item = Result<Run, MvccError>> {
-    let own_runs = reader.runs().overlapping(&range.start, &range.end).filter(move |run| owner(run.key) == start_ts);
+    let own_runs =
+        reader.runs().overlapping(&range.start, &range.end).filter(move |run| run_owner_start_ts(run.key) == start_ts);
     own_runs.filter_map(|run| reader.run(run.key).transpose())
 }
 
 /// Ends those runs of a transaction whose keys are all among the sorted `keys`: commits them at `commit_ts`, or rolls
 /// them back if that is zero. Returns the other keys.
-pub(super) fn end_whole_runs<'k>(
+pub(super) fn resolve_whole_runs<'k>(
     reader: &Reader<'_>,
     batch: &mut Batch,
     keys: &'k [Bytes],
@@ -140,7 +141,7 @@ pub(super) fn end_whole_runs<'k>(
     {
         is_ended.resize(keys.len(), false);
         let mut scratch = Vec::new();
-        for run in runs_of(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
+        for run in txn_runs_in_range(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
             let run = run?;
             let Some(positions) = positions_of_entries(&run, keys, &mut scratch) else { continue };
 
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn the_format_of_a_run_is_fixed() {
         let request = PrewriteRequest { start_ts: 10, ttl_ms: 50, spill: 2, primary: "p".into(), ..Default::default() };
-        let mut packer = RunPacker::new(&request);
+        let mut packer = RunLockBuilder::new(&request);
         for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
             packer.push(key, NewLock { kind: WriteKind::Put, generation: 3, row_end: None, history: &[], value });
         }

@@ -11,7 +11,7 @@ use proto::{
 
 use super::{
     key_error, prewrite_failed,
-    runs::{NewLock, RunPacker},
+    runs::{NewLock, RunLockBuilder},
 };
 use crate::{
     SortedRun,
@@ -59,7 +59,7 @@ pub fn write_sorted(
     (writes, rows): (&SortedWrites, &SortedRun),
     is_row_locked: &dyn Fn(&[u8], MutationKind) -> bool,
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
-    let mut packer = RunPacker::new(request);
+    let mut packer = RunLockBuilder::new(request);
     let mut skipped = Vec::new();
     let mut unwritten = 0;
     for (index, (key, write)) in (0..).zip(rows.rows()) {

@@ -30,7 +30,7 @@ use super::{
     key_error,
     prewrite::{PrewriteConflict, RowBlocker, kind_and_value, prewrite_conflict},
     prewrite_failed,
-    runs::{MAX_DISSOLVED_RUNS, MAX_PAYLOAD_BYTES, RunPacker},
+    runs::{MAX_DISSOLVED_RUNS, MAX_PAYLOAD_BYTES, RunLockBuilder},
 };
 
 /// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
@@ -51,12 +51,12 @@ pub fn spill(
 
     let mut batch = Batch::default();
     let mut batch_bytes = 0;
-    let mut packer = RunPacker::new(request);
+    let mut packer = RunLockBuilder::new(request);
     let mut unwritten = 0;
     let mut dissolved_runs = BTreeSet::new();
     for (index, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
-        if durable_row_lock::is_mutation(mutation) {
+        if durable_row_lock::is_lock_mutation(mutation) {
             // It needs no check for conflicts: the sender verifies afterwards that it has held the row all the time.
             let lock = Lock { value: mutation.value.clone(), ..new_spilled_lock(request, mutation) };
             batch.put(Cf::Lock, lock.stored_key(key), lock.encode());
@@ -72,7 +72,7 @@ pub fn spill(
                 }
             }
             other_lock => match prewrite_conflict(reader, request, &oldest_write(mutation), other_lock, row_blocker)? {
-                None if request.allows_runs && fits_into_run(mutation) => {
+                None if request.allows_runs && fits_into_run_lock(mutation) => {
                     packer.push(key, mutation.into());
                     continue;
                 }
@@ -102,7 +102,7 @@ pub fn spill(
         // Changing a key of a run (one record that locks many keys) turns the whole run into single locks, so the
         // number of such runs also limits the batch.
         dissolved_runs.extend(reader.run_key_of(key)?);
-        let is_full = charge_and_check_overflow(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS;
+        let is_full = add_bytes_and_check_full(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS;
         if is_full && request.accepts_partial {
             unwritten = (request.mutations.len() - index) as u32;
             break;
@@ -115,7 +115,7 @@ pub fn spill(
 }
 
 /// Returns whether a key's first lock can be an entry of a run, which is short and has no earlier writes.
-fn fits_into_run(mutation: &Mutation) -> bool {
+fn fits_into_run_lock(mutation: &Mutation) -> bool {
     mutation.earlier.is_empty() && mutation.history.len() + mutation.value.len() <= MAX_PAYLOAD_BYTES
 }
 
@@ -139,7 +139,7 @@ pub fn drop_generations(
         restored_lock.history = history::encode(entries, restored_lock.put_value());
 
         let record = restored_lock.encode();
-        if charge_and_check_overflow(&mut batch_bytes, &record) {
+        if add_bytes_and_check_full(&mut batch_bytes, &record) {
             return Ok((batch, Some(key.clone())));
         }
         batch.put(Cf::Lock, key.clone(), record);
@@ -148,7 +148,7 @@ pub fn drop_generations(
 }
 
 /// Adds `record` to `batch_bytes`, and returns whether it must be left to another batch.
-fn charge_and_check_overflow(batch_bytes: &mut usize, record: &Bytes) -> bool {
+fn add_bytes_and_check_full(batch_bytes: &mut usize, record: &Bytes) -> bool {
     let is_first = *batch_bytes == 0;
     *batch_bytes += record.len();
     !is_first && *batch_bytes > MAX_BATCH_BYTES

@@ -39,7 +39,7 @@ pub enum Validity {
 pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, MvccError> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
     if request.find_first {
-        return first_change(reader, spans, request);
+        return earliest_change_in_spans(reader, spans, request);
     }
 
     let start_and_snapshot_ts = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
@@ -51,7 +51,7 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
 }
 
 /// Finds the earliest change to `spans` since the snapshot. Once it has found a change, it only looks for older ones.
-fn first_change(
+fn earliest_change_in_spans(
     reader: &Reader<'_>,
     spans: Vec<KeyRange>,
     request: &ValidateRequest,
@@ -75,7 +75,7 @@ fn first_change(
                     // The same key may have an older change, so the search goes on at it.
                     span.start = key.clone();
                     until = newest.commit_ts.prev();
-                    response.first_change = Some(conflict(key, start_ts, newest));
+                    response.first_change = Some(read_conflict(key, start_ts, newest));
                 }
             }
         }
@@ -102,14 +102,14 @@ pub fn reads_hold(
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
             Changes::One(key, newest) => {
-                return Ok(Validity::Refused(key_error(Kind::ReadConflict(conflict(key, start_ts, newest)))));
+                return Ok(Validity::Refused(key_error(Kind::ReadConflict(read_conflict(key, start_ts, newest)))));
             }
         }
     }
     Ok(Validity::Holds)
 }
 
-fn conflict(key: Bytes, start_ts: Timestamp, newest: NewestWrite) -> ReadConflict {
+fn read_conflict(key: Bytes, start_ts: Timestamp, newest: NewestWrite) -> ReadConflict {
     ReadConflict {
         key,
         start_ts: start_ts.0,

@@ -188,7 +188,7 @@ pub enum Event {
 
 #[derive(Debug)]
 struct InFlightRequest {
-    range: MutationRange,
+    mutation_range: MutationRange,
     protocol: Protocol,
     attempts: u32,
     /// Whether an earlier attempt may have been executed, or may still be.
@@ -230,7 +230,7 @@ enum Phase {
 pub struct Committer {
     mutations: Vec<Mutation>,
     phase: Phase,
-    pending: BTreeMap<SendId, InFlightRequest>,
+    in_flight_requests: BTreeMap<SendId, InFlightRequest>,
     prewritten_ranges: Vec<MutationRange>,
     /// The protocol to use instead of 1PC if the transaction needs more than one request.
     fallback_protocol: Protocol,
@@ -239,9 +239,9 @@ pub struct Committer {
     /// Whether a leader has answered an async-commit prewrite by falling back to two-phase commit.
     fell_back_to_2pc: bool,
     /// Whether the transaction has reads to validate.
-    has_reads: bool,
+    has_reads_to_validate: bool,
     /// The timestamp at which the reads were validated.
-    validated_ts: Option<Timestamp>,
+    reads_validated_ts: Option<Timestamp>,
     /// The highest minimum commit timestamp of the locks written so far.
     min_commit_ts: Timestamp,
     /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
@@ -263,13 +263,13 @@ impl Committer {
         Committer {
             mutations,
             phase: Phase::Prewriting,
-            pending: BTreeMap::new(),
+            in_flight_requests: BTreeMap::new(),
             prewritten_ranges: Vec::new(),
             fallback_protocol,
             is_async_commit: false,
             fell_back_to_2pc: false,
-            has_reads,
-            validated_ts: None,
+            has_reads_to_validate: has_reads,
+            reads_validated_ts: None,
             min_commit_ts: Timestamp::ZERO,
             is_one_pc_response_lost: false,
             allows_one_pc,
@@ -309,7 +309,7 @@ impl Committer {
         match self.phase {
             Phase::Prewriting => self.step_prewriting(event, &mut effects),
             Phase::Validating { .. } => self.step_validating(event, &mut effects),
-            Phase::Timestamp => self.step_commit_ts(event, &mut effects),
+            Phase::Timestamp => self.step_fetching_commit_ts(event, &mut effects),
             Phase::Committing { .. } => self.step_committing(event, &mut effects),
             Phase::CheckingPrimary { .. } => self.step_primary_check(event, &mut effects),
             Phase::Done => {}
@@ -327,18 +327,21 @@ impl Committer {
                 self.prewrite(all, protocol, may_have_executed, effects);
             }
             Event::Split(id, runs) => {
-                let Some(request) = self.pending.remove(&id) else { return };
+                let Some(request) = self.in_flight_requests.remove(&id) else { return };
                 // An async commit is decided by its last lock, so its reads must be validated before the first.
-                if self.has_reads && self.validated_ts.is_none() && self.fallback_protocol == Protocol::Async {
-                    return self.validate(runs, request.may_have_executed, effects);
+                if self.has_reads_to_validate
+                    && self.reads_validated_ts.is_none()
+                    && self.fallback_protocol == Protocol::Async
+                {
+                    return self.start_read_validation(runs, request.may_have_executed, effects);
                 }
                 for run in runs {
                     self.prewrite(run, self.fallback_protocol, request.may_have_executed, effects);
                 }
             }
             Event::ReadsElsewhere(id) => {
-                let Some(request) = self.pending.remove(&id) else { return };
-                self.validate(vec![request.range], request.may_have_executed, effects);
+                let Some(request) = self.in_flight_requests.remove(&id) else { return };
+                self.start_read_validation(vec![request.mutation_range], request.may_have_executed, effects);
             }
             Event::Prewritten(id, min_commit_ts) => self.on_prewritten(id, min_commit_ts, effects),
             // The leader has fallen back to two-phase commit, so the locks no longer determine the commit timestamp.
@@ -351,19 +354,19 @@ impl Committer {
             Event::Locked(id, lock) => effects.push(Effect::ClearLock { id, lock }),
             // A request is sent again at once after a blocking lock, and otherwise after a backoff. Only a lost one
             // (`true`) may have been executed.
-            Event::Cleared(id) => self.resend(id, None, false, effects),
-            Event::Again(id, least) => self.resend(id, Some(least), false, effects),
-            Event::Lost(id) => self.resend(id, Some(Duration::ZERO), true, effects),
+            Event::Cleared(id) => self.resend_prewrite(id, None, false, effects),
+            Event::Again(id, least) => self.resend_prewrite(id, Some(least), false, effects),
+            Event::Lost(id) => self.resend_prewrite(id, Some(Duration::ZERO), true, effects),
             Event::Refused(id, error) => {
                 // This attempt wrote nothing, but a lost one may have. Its keys are then rolled back too.
-                if let Some(request) = self.pending.remove(&id)
+                if let Some(request) = self.in_flight_requests.remove(&id)
                     && request.may_have_executed
                 {
-                    self.prewritten_ranges.push(request.range);
+                    self.prewritten_ranges.push(request.mutation_range);
                 }
-                self.fail(error, effects);
+                self.fail_or_check_primary(error, effects);
             }
-            Event::Deadline(reason) => self.fail(Error::Unavailable(reason), effects),
+            Event::Deadline(reason) => self.fail_or_check_primary(Error::Unavailable(reason), effects),
             Event::Timestamp(_)
             | Event::Validated(_)
             | Event::Committed(_)
@@ -375,10 +378,10 @@ impl Committer {
 
     /// Records that the prewrite `id` has locked its keys. After the last one, goes on to decide the commit.
     fn on_prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
-        let Some(request) = self.pending.remove(&id) else { return };
-        self.prewritten_ranges.push(request.range);
+        let Some(request) = self.in_flight_requests.remove(&id) else { return };
+        self.prewritten_ranges.push(request.mutation_range);
         self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
-        if !self.pending.is_empty() {
+        if !self.in_flight_requests.is_empty() {
             return;
         }
 
@@ -395,7 +398,7 @@ impl Committer {
 
     /// Starts to validate a serializable transaction's reads. The mutations in `runs` are prewritten afterwards.
     /// `may_have_executed` is true if an earlier 1PC request with those mutations got no response.
-    fn validate(&mut self, runs: Vec<MutationRange>, may_have_executed: bool, effects: &mut Vec<Effect>) {
+    fn start_read_validation(&mut self, runs: Vec<MutationRange>, may_have_executed: bool, effects: &mut Vec<Effect>) {
         self.phase = Phase::Validating { runs, may_have_executed };
         effects.push(Effect::Validate);
     }
@@ -413,7 +416,7 @@ impl Committer {
         let may_have_executed = *may_have_executed;
         match result {
             Ok(validated_ts) => {
-                self.validated_ts = Some(validated_ts);
+                self.reads_validated_ts = Some(validated_ts);
                 self.phase = Phase::Prewriting;
                 // A run is the keys of one request. If there is only one, that request can commit by itself.
                 let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
@@ -426,13 +429,13 @@ impl Committer {
                 if may_have_executed {
                     self.prewritten_ranges.extend(runs);
                 }
-                self.fail(error, effects);
+                self.fail_or_check_primary(error, effects);
             }
         }
     }
 
     /// Handles an event while the commit timestamp is fetched. Once it is there, starts to commit the primary key.
-    fn step_commit_ts(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_fetching_commit_ts(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
             Event::Timestamp(Ok(commit_ts)) => {
@@ -446,8 +449,8 @@ impl Committer {
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
                 self.phase = Phase::Committing { id, run, commit_ts, attempts: 1, may_have_executed: false };
             }
-            Event::Timestamp(Err(error)) => self.fail(error, effects),
-            Event::Deadline(reason) => self.fail(Error::Unavailable(reason), effects),
+            Event::Timestamp(Err(error)) => self.fail_or_check_primary(error, effects),
+            Event::Deadline(reason) => self.fail_or_check_primary(Error::Unavailable(reason), effects),
             _ => {}
         }
     }
@@ -490,23 +493,29 @@ impl Committer {
                 // `Aborted` means that the primary is rolled back, so no lost attempt can have committed it.
                 let is_in_doubt = *may_have_executed && !matches!(error, Error::Aborted);
                 self.prewritten_ranges.push(run.clone());
-                self.give_up_commit(error, commit_ts, is_in_doubt, effects);
+                self.stop_retrying_primary_commit(error, commit_ts, is_in_doubt, effects);
             }
             Event::Deadline(reason) => {
                 let is_in_doubt = *may_have_executed;
                 self.prewritten_ranges.push(run.clone());
-                self.give_up_commit(Error::Unavailable(reason), commit_ts, is_in_doubt, effects);
+                self.stop_retrying_primary_commit(Error::Unavailable(reason), commit_ts, is_in_doubt, effects);
             }
             _ => {}
         }
     }
 
     /// Stops sending the primary's commit. If a lost attempt may have succeeded, the primary must tell the outcome.
-    fn give_up_commit(&mut self, error: Error, commit_ts: Timestamp, is_in_doubt: bool, effects: &mut Vec<Effect>) {
+    fn stop_retrying_primary_commit(
+        &mut self,
+        error: Error,
+        commit_ts: Timestamp,
+        is_in_doubt: bool,
+        effects: &mut Vec<Effect>,
+    ) {
         if is_in_doubt {
             self.start_primary_check(error, Some(commit_ts), effects);
         } else {
-            self.fail(error, effects);
+            self.fail_or_check_primary(error, effects);
         }
     }
 
@@ -555,30 +564,31 @@ impl Committer {
             "a 1PC has all keys of its transaction"
         );
         debug_assert!(
-            protocol != Protocol::Async || !self.has_reads || self.validated_ts.is_some(),
+            protocol != Protocol::Async || !self.has_reads_to_validate || self.reads_validated_ts.is_some(),
             "the reads are validated before the locks that decide an async commit"
         );
 
         let id = self.allocate_send_id();
         self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
 
-        let validated = self.validated_ts;
+        let validated = self.reads_validated_ts;
         let repeat = RetryState::default();
         effects.push(Effect::Prewrite { id, run: run.clone(), protocol, validated, repeat });
-        self.pending.insert(id, InFlightRequest { range: run, protocol, attempts: 1, may_have_executed });
+        self.in_flight_requests
+            .insert(id, InFlightRequest { mutation_range: run, protocol, attempts: 1, may_have_executed });
     }
 
     /// Emits the prewrite `id` again, with a backoff if `pause` is set. `is_lost` is true if it got no response.
-    fn resend(&mut self, id: SendId, pause: Option<Duration>, is_lost: bool, effects: &mut Vec<Effect>) {
-        let Some(request) = self.pending.get_mut(&id) else { return };
+    fn resend_prewrite(&mut self, id: SendId, pause: Option<Duration>, is_lost: bool, effects: &mut Vec<Effect>) {
+        let Some(request) = self.in_flight_requests.get_mut(&id) else { return };
         request.may_have_executed |= is_lost;
         self.is_one_pc_response_lost |= is_lost && request.protocol == Protocol::OnePc;
 
         let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: request.attempts, least });
         request.attempts += 1;
-        let run = request.range.clone();
+        let run = request.mutation_range.clone();
         let protocol = request.protocol;
-        let validated = self.validated_ts;
+        let validated = self.reads_validated_ts;
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 
@@ -592,7 +602,9 @@ impl Committer {
 
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
         if self.is_async_commit {
-            runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
+            runs.extend(
+                std::mem::take(&mut self.in_flight_requests).into_values().map(|request| request.mutation_range),
+            );
         }
         // Sort the keys so that the primary is committed first. Other clients can then resolve the rest without
         // waiting.
@@ -607,8 +619,8 @@ impl Committer {
     /// Fails the commit with `error`, unless it may have succeeded unnoticed. That is possible if a 1PC response was
     /// lost, or if all locks of an async commit may be written. In those cases, first asks the primary key's region for
     /// the outcome.
-    fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
-        let pending = self.pending.values().map(|request| &request.range);
+    fn fail_or_check_primary(&mut self, error: Error, effects: &mut Vec<Effect>) {
+        let pending = self.in_flight_requests.values().map(|request| &request.mutation_range);
         let may_be_locked: usize = self.prewritten_ranges.iter().chain(pending).map(MutationRange::len).sum();
         if self.is_one_pc_response_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
             return self.start_primary_check(error, None, effects);
@@ -624,7 +636,7 @@ impl Committer {
         );
 
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
-        runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
+        runs.extend(std::mem::take(&mut self.in_flight_requests).into_values().map(|request| request.mutation_range));
         runs.sort_by_key(|run| run.start);
         if !runs.is_empty() {
             effects.push(Effect::Rollback { runs });
@@ -639,7 +651,7 @@ impl Committer {
 
     fn finish(&mut self, outcome: Result<Timestamp, Error>, effects: &mut Vec<Effect>) {
         self.phase = Phase::Done;
-        self.pending.clear();
+        self.in_flight_requests.clear();
         effects.push(Effect::Finish(outcome));
     }
 }

@@ -12,11 +12,11 @@ use crate::{
 };
 
 /// Approximate memory of a recorded write, in addition to its value.
-const ENTRY_OVERHEAD: usize = 96;
+const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// The recorded writes of all keys in the write buffer, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::client) struct HistoryLog {
+pub(in crate::client) struct WriteHistoryLog {
     entries: Vec<(Bytes, Entry)>,
     value_bytes: usize,
 }
@@ -25,7 +25,7 @@ fn value_len(entry: &Entry) -> usize {
     entry.value.as_ref().map_or(0, Bytes::len)
 }
 
-impl HistoryLog {
+impl WriteHistoryLog {
     pub(in crate::client) fn push(&mut self, key: Bytes, entry: Entry) {
         self.value_bytes += value_len(&entry);
         self.entries.push((key, entry));
@@ -44,12 +44,12 @@ impl HistoryLog {
 
     /// Returns the approximate memory use in bytes. `shared` bytes of values are counted with the write buffer.
     pub(in crate::client) fn memory_bytes(&self, shared: usize) -> usize {
-        ENTRY_OVERHEAD * self.entries.len() + self.value_bytes.saturating_sub(shared)
+        ENTRY_OVERHEAD_BYTES * self.entries.len() + self.value_bytes.saturating_sub(shared)
     }
 
     /// Gives the sorted `mutations` their histories. A key whose write was spilled before it was recorded gets a
     /// mutation that only carries the history.
-    pub(in crate::client) fn attach(&self, mutations: &mut Vec<Mutation>) {
+    pub(in crate::client) fn attach_to_mutations(&self, mutations: &mut Vec<Mutation>) {
         if self.is_empty() {
             return;
         }
@@ -68,7 +68,7 @@ impl HistoryLog {
             }
 
             match mutations[..write_count].get_mut(index).filter(|mutation| mutation.key == *key) {
-                Some(mutation) => mutation.history = history::encode(entries, value_of(mutation)),
+                Some(mutation) => mutation.history = history::encode(entries, written_value(mutation)),
                 None => mutations.push(Mutation {
                     kind: MutationKind::Lock as i32,
                     key: key.clone(),
@@ -85,7 +85,7 @@ impl HistoryLog {
 }
 
 /// Returns the value that a mutation writes, if any.
-fn value_of(mutation: &Mutation) -> Option<&Bytes> {
+fn written_value(mutation: &Mutation) -> Option<&Bytes> {
     matches!(mutation.kind(), MutationKind::Put | MutationKind::Insert).then_some(&mutation.value)
 }
 
@@ -104,11 +104,11 @@ impl Txn {
 
     /// Returns the value that the caller has attached to the transaction, if it has this type.
     pub fn attachment<T: Any>(&self) -> Option<&T> {
-        self.inner.attachment.get()?.downcast_ref()
+        self.inner.caller_data.get()?.downcast_ref()
     }
 
     /// Attaches a value to all handles of the transaction. Only the first call has an effect.
     pub fn attach<T: Any + Send + Sync>(&self, value: T) {
-        let _ = self.inner.attachment.set(Box::new(value));
+        let _ = self.inner.caller_data.set(Box::new(value));
     }
 }

@@ -33,7 +33,7 @@ use super::{
     COMMIT_MEMORY, Client, Route, StoreReadCounts,
     backoff::{Backoff, LARGE_WRITE_KEYS, attempt_timeout_after, write_timeout},
     locks::{held_locks::LockToVerify, resolver::LockResolveState},
-    read::{unexpected_key_error, wrong_answer},
+    read::{unexpected_key_error, unexpected_response_error},
     route::{AttemptOutcome, Deadline},
     serializable::{conflicts::max_commit_ts, tracked_reads::TrackedReads, validate::ValidationParams},
     txn::CommitBound,
@@ -53,7 +53,7 @@ const MAX_PARALLEL_REQUESTS: usize = 16;
 pub(crate) const MAX_PARALLEL_LARGE_REQUESTS: usize = 4;
 
 /// The parameters of one commit, shared by its requests.
-pub(crate) struct CommitJob {
+pub(crate) struct CommitParams {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
     /// The lower bound of the commit timestamp, usually a recent timestamp from PD.
@@ -61,7 +61,7 @@ pub(crate) struct CommitJob {
     /// The exclusive upper bound of the commit timestamp.
     pub(crate) max_commit_ts: Option<CommitBound>,
     /// The TTL of the locks, counted from `start_ts`.
-    pub(crate) ttl: Duration,
+    pub(crate) lock_ttl: Duration,
     pub(crate) mutations: Vec<Mutation>,
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
@@ -71,23 +71,23 @@ pub(crate) struct CommitJob {
     pub(crate) lock_lease_end: Option<crate::Instant>,
     /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
     /// skipped its own request to PD.
-    pub(crate) leader_takes_floor: bool,
+    pub(crate) leader_fetches_min_commit_ts: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: SerializableReads,
     /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads
     /// have no timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
-    pub(crate) known_read_counts: Arc<StoreReadCounts>,
+    pub(crate) store_read_counts: Arc<StoreReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
-    pub(crate) spilled: bool,
+    pub(crate) has_spilled: bool,
 }
 
-impl CommitJob {
+impl CommitParams {
     /// Creates the state machine of this commit, and moves the mutations into it.
-    fn committer(&mut self) -> Committer {
+    fn build_committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
-        if self.spilled {
+        if self.has_spilled {
             return Committer::spilled(mutations);
         }
 
@@ -106,11 +106,11 @@ pub(crate) struct SerializableReads {
     pub(crate) snapshot: Timestamp,
     /// The timestamp that was fetched from PD when the commit began, if any. The validation of the reads can reuse it,
     /// which saves a request to PD.
-    pub(crate) fresh_ts: Option<Timestamp>,
+    pub(crate) commit_begin_ts: Option<Timestamp>,
     /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
     pub(crate) max_locked_commit_ts: Timestamp,
     /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
-    pub(crate) tracked: Option<Box<TrackedReads>>,
+    pub(crate) tracked_reads: Option<Box<TrackedReads>>,
 }
 
 impl SerializableReads {
@@ -128,28 +128,33 @@ impl SerializableReads {
         };
 
         let mut spans = tracked.begin_commit();
-        tracked.add_locked(unwritten_locks.iter().map(|lock| &lock.key));
+        tracked.add_locked_rows(unwritten_locks.iter().map(|lock| &lock.key));
 
         // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
         // the transaction's start, that check already covers the read, so the key needs no validation.
         for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= txn.start_ts().0) {
-            spans.forget(&mutation.key);
+            spans.remove_key(&mutation.key);
         }
-        SerializableReads { spans: spans.take(), snapshot, tracked: Some(tracked), ..SerializableReads::default() }
+        SerializableReads {
+            spans: spans.take(),
+            snapshot,
+            tracked_reads: Some(tracked),
+            ..SerializableReads::default()
+        }
     }
 
     /// Returns whether this is a serializable transaction that must not be reordered, that is, placed earlier in the
     /// serial order than its commit timestamp (`reorder.rs`). Such a transaction needs a new timestamp from PD, to
     /// commit after the concurrent writes that it may have missed.
-    pub(crate) fn keeps_commit_order(&self) -> bool {
-        self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
+    pub(crate) fn forbids_reordering(&self) -> bool {
+        self.tracked_reads.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
 
     /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
     /// Returns `outcome`.
     fn report_outcome(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
         let is_known = !matches!(outcome, Err(Error::CommitUnknown(_)));
-        if is_known && let Some(tracked) = &self.tracked {
+        if is_known && let Some(tracked) = &self.tracked_reads {
             tracked.unregister(outcome.as_ref().ok().copied());
         }
         outcome
@@ -161,15 +166,18 @@ impl Client {
     /// a round trip if the leader's node also runs PD, and costs nothing extra otherwise.
     ///
     /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
-    pub(super) fn leader_should_ask_pd(&self, mutations: &[Mutation]) -> bool {
+    pub(super) fn should_leader_fetch_ts(&self, mutations: &[Mutation]) -> bool {
         self.inner.pd.is_remote()
             && mutations.len() < LARGE_WRITE_KEYS
-            && self.leaders_of(mutations).is_some_and(|leaders| leaders.len() == 1)
+            && self.cached_leader_stores(mutations).is_some_and(|leaders| leaders.len() == 1)
     }
 
     /// Returns the stores that the sorted `mutations` go to, or `None` if a route is not cached.
-    pub(super) fn leaders_of(&self, mut mutations: &[Mutation]) -> Option<std::collections::BTreeSet<proto::StoreId>> {
-        let regions = self.inner.regions.read();
+    pub(super) fn cached_leader_stores(
+        &self,
+        mut mutations: &[Mutation],
+    ) -> Option<std::collections::BTreeSet<proto::StoreId>> {
+        let regions = self.inner.region_map.read();
         let mut leaders = std::collections::BTreeSet::new();
         while let Some(first) = mutations.first() {
             let route = regions.locate(&first.key)?;
@@ -190,11 +198,14 @@ const YOUNGER_LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 type PendingEffect = BoxFuture<'static, Option<Event>>;
 
 /// Runs a commit to its end. Returns the commit timestamp.
-pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
-    let mut committer = job.committer();
-    let driver =
-        Arc::new(CommitDriver { mutations: committer.mutations().to_vec(), job, is_one_pc_declined: false.into() });
-    let client = driver.job.client.clone();
+pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
+    let mut committer = job.build_committer();
+    let driver = Arc::new(CommitDriver {
+        mutations: committer.mutations().to_vec(),
+        params: job,
+        is_one_pc_declined: false.into(),
+    });
+    let client = driver.params.client.clone();
 
     // After `last_deadline` the primary's commit record may be deleted, and a committed transaction could look rolled
     // back.
@@ -206,7 +217,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut lock_first_seen = BTreeMap::new();
     let mut has_waited_too_long = |lock: &LockRecord| {
         let now = client.inner.clock.now();
-        let is_younger = lock.start_ts > driver.job.start_ts.0;
+        let is_younger = lock.start_ts > driver.params.start_ts.0;
         is_younger
             && now
                 > *lock_first_seen.entry((lock.start_ts, lock.key.clone())).or_insert(now) + YOUNGER_LOCK_WAIT_TIMEOUT
@@ -224,9 +235,9 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
             match effect {
                 Effect::Finish(Ok(commit_ts)) if client.has_planted_bug(Planted::ValidateAfterDecision) => {
                     let holds_locks = true;
-                    return driver.validate(commit_ts, holds_locks, deadline).await.map(|()| commit_ts);
+                    return driver.validate_reads(commit_ts, holds_locks, deadline).await.map(|()| commit_ts);
                 }
-                Effect::Finish(outcome) => return driver.job.reads.report_outcome(outcome),
+                Effect::Finish(outcome) => return driver.params.reads.report_outcome(outcome),
                 Effect::CommitRest { runs, commit_ts } => driver.spawn_commit_secondaries(runs, commit_ts),
                 Effect::Rollback { runs } => driver.spawn_rollback(runs),
                 // Finding out the outcome gets some extra time, once.
@@ -234,33 +245,33 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                     has_asked_primary = true;
                     let grace_start = deadline.0.max(client.inner.clock.now());
                     deadline = Deadline((grace_start + client.inner.config.outcome_grace).min(last_deadline));
-                    in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed());
+                    in_flight.push(driver.clone().perform_effect(effect, deadline).map(Some).boxed());
                 }
                 // Waiting while holding locks could deadlock; see `YOUNGER_LOCK_WAIT_TIMEOUT`.
                 Effect::ClearLock { id, lock } if committer.holds_locks() && has_waited_too_long(&lock) => {
-                    step(&mut committer, &mut queue, Event::Refused(id, Error::Conflict { key: lock.key }));
+                    step_committer(&mut committer, &mut queue, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
                 _ if client.is_past_deadline(deadline) => {
-                    let reason = format!("the commit of transaction {} ran out of time", driver.job.start_ts);
-                    step(&mut committer, &mut queue, Event::Deadline(reason));
+                    let reason = format!("the commit of transaction {} ran out of time", driver.params.start_ts);
+                    step_committer(&mut committer, &mut queue, Event::Deadline(reason));
                 }
                 // The usual case: one request, and nothing else to wait for.
                 effect if in_flight.is_empty() && queue.is_empty() && !committer.holds_locks() => {
-                    let event = driver.clone().perform(effect, deadline).await;
-                    step(&mut committer, &mut queue, event);
+                    let event = driver.clone().perform_effect(effect, deadline).await;
+                    step_committer(&mut committer, &mut queue, event);
                 }
-                effect => in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed()),
+                effect => in_flight.push(driver.clone().perform_effect(effect, deadline).map(Some).boxed()),
             }
         }
 
         // Without heartbeats the primary lock would expire, and others could roll a slow commit back.
         if committer.holds_locks() && !heartbeat_armed {
             heartbeat_armed = true;
-            in_flight.push(driver.clone().heartbeat(deadline).boxed());
+            in_flight.push(driver.clone().heartbeat_primary_lock(deadline).boxed());
         }
 
         match next_completed(&mut in_flight).await {
-            Some(Some(event)) => step(&mut committer, &mut queue, event),
+            Some(Some(event)) => step_committer(&mut committer, &mut queue, event),
             Some(None) => heartbeat_armed = false,
             None if queue.is_empty() => {
                 return Err(Error::CommitUnknown("the committer stopped without an outcome".into()));
@@ -278,7 +289,7 @@ async fn next_completed<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> 
 
 /// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to
 /// `queue`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
-fn step(committer: &mut Committer, queue: &mut VecDeque<Effect>, event: Event) {
+fn step_committer(committer: &mut Committer, queue: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);
     if !committer.is_prewriting() {
         queue.clear();
@@ -288,9 +299,9 @@ fn step(committer: &mut Committer, queue: &mut VecDeque<Effect>, event: Event) {
 
 /// Performs the effects of one commit.
 struct CommitDriver {
-    job: CommitJob,
+    params: CommitParams,
     /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
-    /// timestamp from PD, because the leader may already have served reads above `SerializableReads::fresh_ts`.
+    /// timestamp from PD, because the leader may already have served reads above `SerializableReads::commit_begin_ts`.
     is_one_pc_declined: AtomicBool,
     mutations: Vec<Mutation>,
 }
@@ -305,17 +316,17 @@ impl CommitDriver {
     }
 
     /// Does the I/O that the commit's state machine has asked for, and returns the result as its next event.
-    async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
+    async fn perform_effect(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
-                self.pause(repeat).await;
+                self.back_off(repeat).await;
                 let timeout = write_timeout(run.len(), attempt_timeout_after(repeat.count));
                 let result = self.prewrite(id, run, protocol, validated, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
             }
             Effect::Validate => Event::Validated(self.validate_before_prewrite(deadline).await),
             Effect::CommitPrimary { id, run, commit_ts, repeat } => {
-                self.pause(repeat).await;
+                self.back_off(repeat).await;
                 let timeout = attempt_timeout_after(repeat.count);
                 let result = self.commit_primary(id, run, commit_ts, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
@@ -324,14 +335,14 @@ impl CommitDriver {
                 let is_small = self.mutations.len() <= MAX_POINT_WRITE_KEYS;
                 let mut lock_wait =
                     if is_small { LockResolveState::for_point_write() } else { LockResolveState::for_bulk_write() };
-                match self.job.client.resolve_or_wait(&lock, &mut lock_wait, deadline).await {
+                match self.params.client.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await {
                     Ok(()) => Event::Cleared(id),
                     Err(error) => Event::Refused(id, error),
                 }
             }
             Effect::TakeTimestamp => Event::Timestamp(self.fetch_commit_ts(deadline).await),
             Effect::AskPrimary { repeat } => {
-                self.pause(repeat).await;
+                self.back_off(repeat).await;
                 self.settle_by_primary_rollback(deadline).await
             }
             Effect::CommitRest { .. } | Effect::Rollback { .. } | Effect::Finish(_) => {
@@ -345,7 +356,7 @@ impl CommitDriver {
     async fn fetch_commit_ts(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let commit_ts = self.fetch_commit_ts_and_verify(deadline).await?;
         // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
-        if self.job.max_commit_ts.as_ref().is_some_and(|bound| commit_ts >= bound.now()) {
+        if self.params.max_commit_ts.as_ref().is_some_and(|bound| commit_ts >= bound.now()) {
             return Err(Error::Fenced);
         }
         Ok(commit_ts)
@@ -354,26 +365,26 @@ impl CommitDriver {
     /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
     /// still held. Does not check `max_commit_ts`.
     async fn fetch_commit_ts_and_verify(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let client = &self.job.client;
-        let rows = self.job.locks_to_verify.clone();
+        let client = &self.params.client;
+        let rows = self.params.locks_to_verify.clone();
         if client.has_planted_bug(Planted::CheckLocksBeforeTimestamp) {
-            client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
+            client.verify_row_locks(self.params.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
         }
 
         let ts = client.timestamp().await?;
         // The order matters: first fetch the commit timestamp, then verify the row locks. Any transaction that locks
         // those rows later reads above the commit timestamp, and so sees this transaction's writes.
-        let lock_check = client.check_rows(self.job.start_ts, rows, deadline);
+        let lock_check = client.verify_row_locks(self.params.start_ts, rows, deadline);
         let holds_locks = true;
-        try_join(self.validate(ts, holds_locks, deadline), lock_check).await?;
+        try_join(self.validate_reads(ts, holds_locks, deadline), lock_check).await?;
         Ok(ts)
     }
 
     /// Validates the transaction's reads for a commit at `commit_ts`. `holds_locks` is true if it may have prewritten
     /// locks.
-    async fn validate(&self, commit_ts: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
-        let CommitJob { client, start_ts, reads, .. } = &self.job;
+    async fn validate_reads(&self, commit_ts: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
+        let CommitParams { client, start_ts, reads, .. } = &self.params;
         if reads.spans.is_empty() {
             return Ok(());
         }
@@ -383,10 +394,10 @@ impl CommitDriver {
             snapshot: reads.snapshot,
             commit_ts,
             holds_locks,
-            may_push_prepared: true,
+            may_push_prepared_txns: true,
         };
         // A transaction that may be reordered survives changed reads, if it can be serialized before the first change.
-        match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
+        match reads.tracked_reads.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
                 Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.mutations, validation, deadline)).await
             }
@@ -397,10 +408,10 @@ impl CommitDriver {
     /// Validates a serializable transaction's reads at a timestamp from PD, before anything is prewritten. Returns that
     /// timestamp.
     async fn validate_before_prewrite(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let client = &self.job.client;
+        let client = &self.params.client;
         // The timestamp from the start of the commit saves a request to PD. After a leader has declined a one-phase
         // commit, it may be too old.
-        let commit_ts = match self.job.reads.fresh_ts {
+        let commit_ts = match self.params.reads.commit_begin_ts {
             Some(ts) if !self.is_one_pc_declined.load(Ordering::Relaxed) => ts,
             _ => client.timestamp().await?,
         };
@@ -408,23 +419,27 @@ impl CommitDriver {
         // Tests plant a bug that validates too late, to prove that they detect it.
         if !client.has_planted_bug(Planted::ValidateAfterDecision) {
             let holds_locks = false;
-            self.validate(commit_ts, holds_locks, deadline).await?;
+            self.validate_reads(commit_ts, holds_locks, deadline).await?;
         }
         Ok(commit_ts)
     }
 
     /// Sleeps for the backoff of a retried request. A first attempt does not wait.
-    async fn pause(&self, repeat: RetryState) {
+    async fn back_off(&self, repeat: RetryState) {
         if repeat.count > 0 {
-            let inner = &self.job.client.inner;
+            let inner = &self.params.client.inner;
             let pause = Backoff::ROUTING.pause_before_retry(repeat.count, &inner.jitter).max(repeat.least);
             inner.clock.sleep(pause).await;
         }
     }
 
     /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
-    async fn first_batch(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
-        let route = self.job.client.locate(&self.mutations[run.start].key, deadline).await?;
+    async fn first_region_batch(
+        &self,
+        run: &MutationRange,
+        deadline: Deadline,
+    ) -> Result<(Route, MutationRange), Error> {
+        let route = self.params.client.locate(&self.mutations[run.start].key, deadline).await?;
 
         let mut end = run.start;
         let mut bytes = 0;
@@ -449,7 +464,7 @@ impl CommitDriver {
     ) -> Result<Vec<MutationRange>, Error> {
         let mut runs = Vec::new();
         while !run.is_empty() {
-            let (_, head) = self.first_batch(&run, deadline).await?;
+            let (_, head) = self.first_region_batch(&run, deadline).await?;
             run.start = head.end;
             runs.push(head);
         }
@@ -461,14 +476,14 @@ impl CommitDriver {
     /// If the prewrite also validates serializable reads (`has_reads`), the bound is at most a few seconds ahead. Even
     /// if the response is lost, the client then knows by when the transaction must have committed, if at all.
     fn max_commit_ts(&self, has_reads: bool) -> Option<Timestamp> {
-        let horizon = has_reads.then(|| max_commit_ts(self.job.commit_ts_floor));
-        self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
+        let horizon = has_reads.then(|| max_commit_ts(self.params.commit_ts_floor));
+        self.params.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
     }
 
     /// Returns the end of the lock leases on the clock of `store`.
     fn lock_lease_end_on(&self, store: proto::StoreId) -> Option<proto::wire::StoreTime> {
-        let end = self.job.lock_lease_end?;
-        self.job.client.inner.store_reports.clocks.lock().lower_bound(store, end)
+        let end = self.params.lock_lease_end?;
+        self.params.client.inner.store_reports.clock_readings.lock().min_store_time_at(store, end)
     }
 
     /// Sends the mutations `run` once, to lock their keys or to commit them in one phase, and returns the event for the
@@ -482,14 +497,14 @@ impl CommitDriver {
         timeout: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
-        let (route, head) = self.first_batch(&run, deadline).await?;
+        let (route, head) = self.first_region_batch(&run, deadline).await?;
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
 
         // A 1PC validates the reads itself, which its leader can do only if they all lie in its region.
         let reads =
-            if protocol == Protocol::OnePc && validated.is_none() { self.job.reads.spans.as_slice() } else { &[] };
+            if protocol == Protocol::OnePc && validated.is_none() { self.params.reads.spans.as_slice() } else { &[] };
         if !reads.iter().all(|span| route.region.range.covers(span)) {
             return Ok(Event::ReadsElsewhere(id));
         }
@@ -504,17 +519,19 @@ impl CommitDriver {
         // After a validation, `validated_ts` sets the commit timestamp. The lower bound then only has to cover the
         // versions of the locked rows.
         let min_commit_ts =
-            if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
+            if validated.is_some() { self.params.reads.max_locked_commit_ts } else { self.params.commit_ts_floor };
         debug_assert!(
-            protocol == Protocol::TwoPc || self.job.locks_to_verify.is_empty() || self.job.lock_lease_end.is_some(),
+            protocol == Protocol::TwoPc
+                || self.params.locks_to_verify.is_empty()
+                || self.params.lock_lease_end.is_some(),
             "row locks without a lease are verified between two phases"
         );
         let request = PrewriteRequest {
-            allows_runs: protocol == Protocol::TwoPc && run.len() >= self.job.client.min_run_keys(),
+            allows_runs: protocol == Protocol::TwoPc && run.len() >= self.params.client.min_run_keys(),
             mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
-            start_ts: self.job.start_ts.0,
-            ttl_ms: self.job.ttl.as_millis() as u64,
+            start_ts: self.params.start_ts.0,
+            ttl_ms: self.params.lock_ttl.as_millis() as u64,
             min_commit_ts: min_commit_ts.0,
             max_commit_ts: self.max_commit_ts(!reads.is_empty()).map_or(0, |bound| bound.0),
             try_one_pc: protocol == Protocol::OnePc,
@@ -522,23 +539,23 @@ impl CommitDriver {
             async_commit: is_async,
             secondaries,
             reads: reads.iter().map(Into::into).collect(),
-            snapshot_ts: self.job.reads.snapshot.0,
+            snapshot_ts: self.params.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
-            needs_lock_lease: self.job.lock_lease_end.is_some(),
+            needs_lock_lease: self.params.lock_lease_end.is_some(),
             lock_lease_end: self.lock_lease_end_on(route.store),
-            leader_takes_floor: self.job.leader_takes_floor,
-            newest_reads: self.job.known_read_counts.get(&route.store).copied(),
+            leader_takes_floor: self.params.leader_fetches_min_commit_ts,
+            newest_reads: self.params.store_read_counts.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
 
-        let attempt = self.job.client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
+        let attempt = self.params.client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
         };
 
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-            return Err(wrong_answer("prewrite"));
+            return Err(unexpected_response_error("prewrite"));
         };
         self.event_for_prewrite_response(id, response, is_async, !reads.is_empty(), deadline).await
     }
@@ -561,14 +578,14 @@ impl CommitDriver {
             // decides.
             None if is_async
                 && response.undecided
-                && !self.job.client.has_planted_bug(Planted::FallbackLockAsAsync) =>
+                && !self.params.client.has_planted_bug(Planted::FallbackLockAsAsync) =>
             {
                 Ok(Event::Undecided(id))
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
             // Only a separate validation can pass the locks of a prepared transaction.
             Some(KeyErrorClass::Locked(lock)) => {
-                if has_reads && self.job.client.is_prepared_lock(&lock, deadline).await? {
+                if has_reads && self.params.client.is_prepared_lock(&lock, deadline).await? {
                     Ok(self.decline_one_pc(id))
                 } else {
                     Ok(Event::Locked(id, lock))
@@ -600,14 +617,14 @@ impl CommitDriver {
         timeout: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
-        let (route, head) = self.first_batch(&run, deadline).await?;
+        let (route, head) = self.first_region_batch(&run, deadline).await?;
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
 
         debug_assert!(run.start == 0, "the request that decides the commit has the primary");
         let body = Body::Commit(self.commit_request(&run, commit_ts));
-        let attempt = self.job.client.send_once(&route, body, timeout, deadline).await;
+        let attempt = self.params.client.send_once(&route, body, timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
@@ -624,7 +641,7 @@ impl CommitDriver {
     fn commit_request(&self, run: &MutationRange, commit_ts: Timestamp) -> CommitRequest {
         CommitRequest {
             keys: self.mutations[run.clone()].iter().map(|mutation| mutation.key.clone()).collect(),
-            start_ts: self.job.start_ts.0,
+            start_ts: self.params.start_ts.0,
             commit_ts: commit_ts.0,
             primary: self.primary().clone(),
             is_decided: false,
@@ -637,14 +654,14 @@ impl CommitDriver {
         match attempt {
             AttemptOutcome::Answer(reply) => Ok(Ok(reply)),
             AttemptOutcome::Again { pause, why } => {
-                tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is routed again");
+                tracing::debug!(start_ts = %self.params.start_ts, why, "request of a commit is routed again");
                 Ok(Err(Event::Again(id, pause.unwrap_or_default())))
             }
-            AttemptOutcome::Lost(reason) if self.job.client.has_planted_bug(Planted::LostIsRefused) => {
+            AttemptOutcome::Lost(reason) if self.params.client.has_planted_bug(Planted::LostIsRefused) => {
                 Err(Error::Unavailable(reason))
             }
             AttemptOutcome::Lost(reason) => {
-                tracing::debug!(start_ts = %self.job.start_ts, why = reason, "request of a commit is repeated");
+                tracing::debug!(start_ts = %self.params.start_ts, why = reason, "request of a commit is repeated");
                 Ok(Err(Event::Lost(id)))
             }
             AttemptOutcome::Failed(error) => Err(error),
@@ -656,7 +673,7 @@ impl CommitDriver {
         match self.roll_back_range(&(0..1), deadline).await {
             Ok(commit_ts) => Event::Outcome(commit_ts),
             Err(error) => {
-                tracing::debug!(start_ts = %self.job.start_ts, %error, "the primary does not tell the outcome");
+                tracing::debug!(start_ts = %self.params.start_ts, %error, "the primary does not tell the outcome");
                 Event::NoOutcome(Duration::ZERO)
             }
         }
@@ -665,11 +682,11 @@ impl CommitDriver {
     /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
     async fn roll_back_range(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
         let keys: Vec<Bytes> = self.mutations[run.clone()].iter().map(|mutation| mutation.key.clone()).collect();
-        let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
-        let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
+        let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.params.start_ts.0 });
+        let (_, reply) = self.params.client.call(&keys[0], deadline, request).await?;
 
         let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
-            return Err(wrong_answer("rollback"));
+            return Err(unexpected_response_error("rollback"));
         };
         if response.committed_ts != 0 {
             return Ok(Some(Timestamp(response.committed_ts)));
@@ -682,7 +699,7 @@ impl CommitDriver {
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
     fn spawn_cleanup(&self, task: BoxFuture<'static, ()>) {
-        let spawn = &self.job.client.inner.spawner;
+        let spawn = &self.params.client.inner.spawner;
         if self.mutations.len() >= LARGE_WRITE_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
 
@@ -690,11 +707,11 @@ impl CommitDriver {
     fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
         let driver = self.clone();
         let task = async move {
-            let deadline = driver.job.client.deadline();
+            let deadline = driver.params.client.deadline();
             for run in runs {
                 if let Err(error) = driver.roll_back_in_batches(run, deadline).await {
                     // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
-                    tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left for their TTL");
+                    tracing::info!(start_ts = %driver.params.start_ts, %error, "locks are left for their TTL");
                     return;
                 }
             }
@@ -711,19 +728,19 @@ impl CommitDriver {
 
     /// Commits the locks of the mutations `runs` in a background task, after the transaction has committed.
     fn spawn_commit_secondaries(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
-        if self.job.client.has_planted_bug(Planted::DropSecondaryCommit) {
+        if self.params.client.has_planted_bug(Planted::DropSecondaryCommit) {
             return self.spawn_rollback(runs);
         }
 
         // This node's replicas still have these locks for a while. Its speculative reads there must know that they are
         // committed.
-        self.job.client.speculation_history().record_commit(self.job.start_ts, commit_ts);
+        self.params.client.speculation_history().record_commit(self.params.start_ts, commit_ts);
         let driver = self.clone();
         let task = async move {
             if let Err(error) = driver.commit_secondaries(runs, commit_ts).await {
                 // A transaction that runs into the remaining locks will see that the primary is committed, and commit
                 // them.
-                tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left to be resolved");
+                tracing::info!(start_ts = %driver.params.start_ts, %error, "locks are left to be resolved");
             }
         };
         self.spawn_cleanup(task.boxed());
@@ -731,7 +748,7 @@ impl CommitDriver {
 
     /// Commits the secondary keys `runs`, with parallel requests to their regions.
     async fn commit_secondaries(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
-        let deadline = self.job.client.deadline();
+        let deadline = self.params.client.deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
             parts.extend(self.split_into_batches(run, deadline).await?);
@@ -754,10 +771,12 @@ impl CommitDriver {
     ) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {
-            let (route, head) = self.first_batch(&run, deadline).await?;
+            let (route, head) = self.first_region_batch(&run, deadline).await?;
             let body = Body::Commit(CommitRequest { is_decided: true, ..self.commit_request(&head, commit_ts) });
-            let attempt = self.job.client.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
-            let Some(reply) = self.job.client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+            let attempt = self.params.client.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
+            let Some(reply) = self.params.client.reply_or_back_off(attempt, &mut backoff, deadline).await? else {
+                continue;
+            };
             if let Some(refusal) = parse_commit_reply(reply)? {
                 return Err(unexpected_key_error(refusal));
             }
@@ -767,23 +786,23 @@ impl CommitDriver {
     }
 
     /// Sleeps for a third of the lock TTL, then extends the TTL of the primary lock.
-    async fn heartbeat(self: Arc<Self>, deadline: Deadline) -> Option<Event> {
-        let client = &self.job.client;
+    async fn heartbeat_primary_lock(self: Arc<Self>, deadline: Deadline) -> Option<Event> {
+        let client = &self.params.client;
         let lock_ttl = client.inner.config.lock_ttl;
         client.inner.clock.sleep(lock_ttl / 3).await;
 
         // A TTL counts from the start timestamp, so it includes the transaction's age.
         let now = client.timestamp().await.ok()?;
-        let age_ms = now.physical_ms().saturating_sub(self.job.start_ts.physical_ms());
+        let age_ms = now.physical_ms().saturating_sub(self.params.start_ts.physical_ms());
         let request = || {
             Body::HeartbeatTxn(HeartbeatTxnRequest {
                 primary: self.primary().clone(),
-                start_ts: self.job.start_ts.0,
+                start_ts: self.params.start_ts.0,
                 ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.mutations.len()).as_millis() as u64,
             })
         };
         if let Err(error) = client.call(self.primary(), deadline, request).await {
-            tracing::debug!(start_ts = %self.job.start_ts, %error, "heartbeat of a transaction failed");
+            tracing::debug!(start_ts = %self.params.start_ts, %error, "heartbeat of a transaction failed");
         }
         None
     }
@@ -792,6 +811,6 @@ impl CommitDriver {
 fn parse_commit_reply(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
     match reply.response.body {
         Some(kv_response::Body::Commit(response)) => Ok(response.error.map(KeyErrorClass::from)),
-        _ => Err(wrong_answer("commit")),
+        _ => Err(unexpected_response_error("commit")),
     }
 }

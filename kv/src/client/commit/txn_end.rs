@@ -13,21 +13,21 @@ use crate::{
     Error,
     client::{
         CommitOptions, CommitTsFloor, LockRelease, Txn, buffer,
-        commit::{self, CommitJob, SerializableReads, spill::SpillState},
-        locks::held_locks::{Downgrade, HeldRowLocks, LockToVerify},
+        commit::{self, CommitParams, SerializableReads, spill::SpillState},
+        locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
         serializable::tracked_reads::TrackedReads,
         speculation::single_row::SpeculativeRead,
         txn::Inner,
     },
     planted::Planted,
-    row_locks::LOCK_LEASE,
+    row_locks::LOCK_LEASE_DURATION,
 };
 
 /// What a commit takes out of its transaction's state.
 struct CommitInput {
     mutations: Vec<Mutation>,
     locks: HeldRowLocks,
-    guarded_keys: BTreeSet<Bytes>,
+    lock_verified_keys: BTreeSet<Bytes>,
     tracked_reads: Option<Box<TrackedReads>>,
     spill_state: Option<SpillState>,
     speculative_read: Option<SpeculativeRead>,
@@ -41,8 +41,14 @@ impl Txn {
         if self.has_spilled() {
             self.spill().await?;
         }
-        let CommitInput { mut mutations, locks, guarded_keys, tracked_reads, spill_state, speculative_read } =
-            self.take_commit_input()?;
+        let CommitInput {
+            mut mutations,
+            locks,
+            lock_verified_keys: guarded_keys,
+            tracked_reads,
+            spill_state,
+            speculative_read,
+        } = self.take_commit_input()?;
 
         if let Some(read) = speculative_read {
             // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
@@ -52,7 +58,7 @@ impl Txn {
                 return Err(Error::Conflict { key: read.key });
             }
 
-            read.attach(&mut mutations)?;
+            read.attach_version_check(&mut mutations)?;
             let outcome = self.commit_writes(mutations, Vec::new(), None, read.commit_ts, options).await;
             // The follower's version was probably stale, so the row is read at the leader for a while.
             if outcome.is_err() {
@@ -82,12 +88,12 @@ impl Txn {
         // A transaction that has only locked rows writes nothing. It still fails if it has lost one of its locks.
         if mutations.is_empty() {
             if let Some(tracked_reads) = tracked_reads {
-                tracked_reads.add_locked(lock_guard.locks.locked_keys());
+                tracked_reads.add_locked_rows(lock_guard.locks.locked_keys());
             }
             // A lease is the leader's promise to keep a row lock for a time. With valid leases, no store need be asked.
             let client = &self.inner.client;
-            if client.lease_start(&unwritten_locks, LOCK_LEASE).is_none() {
-                Box::pin(client.check_rows(self.inner.start_ts, unwritten_locks, client.deadline())).await?;
+            if client.oldest_lock_lease_start(&unwritten_locks, LOCK_LEASE_DURATION).is_none() {
+                Box::pin(client.verify_row_locks(self.inner.start_ts, unwritten_locks, client.deadline())).await?;
             }
             lock_guard.release().await;
             return Ok(self.inner.start_ts);
@@ -125,10 +131,10 @@ impl Txn {
         let mut state = self.state()?;
         state.has_ended = true;
         Ok(CommitInput {
-            mutations: state.buffer.take(),
+            mutations: state.buffer.take_mutations(),
             locks: std::mem::take(&mut state.locks),
-            guarded_keys: std::mem::take(&mut state.guarded_keys),
-            tracked_reads: state.reads.take(),
+            lock_verified_keys: std::mem::take(&mut state.lock_verified_keys),
+            tracked_reads: state.tracked_reads.take(),
             spill_state: state.spill_state.take(),
             speculative_read: state.speculative_read.clone(),
         })
@@ -163,28 +169,34 @@ impl Txn {
             let needs_pd = options.floor == CommitTsFloor::Pd
                 || needs_new_ts
                 || has_locked_newer_row
-                || reads.keeps_commit_order();
+                || reads.forbids_reordering();
 
             // Leases spare the commit a check of its row locks after the prewrites.
-            let uses_leases = reads.spans.is_empty() && client.can_lease(&unwritten_locks);
+            let uses_leases = reads.spans.is_empty() && client.can_use_lock_leases(&unwritten_locks);
             // A lease is at least one round trip old. It must last for one more, or for two if PD is asked first.
-            let max_age = if needs_pd { LOCK_LEASE / 4 } else { LOCK_LEASE * 2 / 5 };
+            let max_age = if needs_pd { LOCK_LEASE_DURATION / 4 } else { LOCK_LEASE_DURATION * 2 / 5 };
             let lease_start = client
-                .lease_start(&unwritten_locks, max_age)
+                .oldest_lock_lease_start(&unwritten_locks, max_age)
                 .filter(|_| uses_leases && client.leaders_with_unknown_clock(&mutations).is_empty());
             let are_locks_safe = unwritten_locks.is_empty() || lease_start.is_some();
 
             // The leader can ask PD in place of this client, which saves a round trip.
-            if needs_pd && reads.tracked.is_none() && are_locks_safe && client.leader_should_ask_pd(&mutations) {
-                let job = self.commit_job(
+            if needs_pd && reads.tracked_reads.is_none() && are_locks_safe && client.should_leader_fetch_ts(&mutations)
+            {
+                let job = self.commit_params(
                     mutations,
                     unwritten_locks,
                     reads,
                     start_snapshot.max(max_locked_commit_ts),
                     options,
                 );
-                let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
-                return Box::pin(commit::run(CommitJob { leader_takes_floor: true, lock_lease_end, ..job })).await;
+                let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
+                return Box::pin(commit::run(CommitParams {
+                    leader_fetches_min_commit_ts: true,
+                    lock_lease_end,
+                    ..job
+                }))
+                .await;
             }
 
             // The request to PD and the renewal of the leases share one round trip.
@@ -198,7 +210,7 @@ impl Txn {
             };
             let renew_leases = async {
                 if uses_leases && lease_start.is_none() {
-                    Box::pin(client.renew_leases(start_ts, &unwritten_locks, &mutations)).await.map(Some)
+                    Box::pin(client.renew_lock_leases(start_ts, &unwritten_locks, &mutations)).await.map(Some)
                 } else {
                     Ok(lease_start)
                 }
@@ -207,14 +219,14 @@ impl Txn {
 
             // Only a floor that PD has just issued can also serve to validate the reads.
             let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
-            let reads = SerializableReads { fresh_ts, max_locked_commit_ts, ..reads };
+            let reads = SerializableReads { commit_begin_ts: fresh_ts, max_locked_commit_ts, ..reads };
             let floor = floor.max(max_locked_commit_ts);
             // Index entries rely on their rows' conflict checks, so only versions above the floor conflict with them.
             buffer::set_covered_check_ts(&mut mutations, floor);
-            let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
+            let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
 
-            let job = self.commit_job(mutations, unwritten_locks, reads, floor, options);
-            Box::pin(commit::run(CommitJob { lock_lease_end, known_read_counts, ..job })).await
+            let job = self.commit_params(mutations, unwritten_locks, reads, floor, options);
+            Box::pin(commit::run(CommitParams { lock_lease_end, store_read_counts: known_read_counts, ..job })).await
         })
     }
 
@@ -229,21 +241,21 @@ impl Txn {
 
     /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers override
     /// single fields of the result for special cases.
-    pub(super) fn commit_job(
+    pub(super) fn commit_params(
         &self,
         mutations: Vec<Mutation>,
         unwritten_locks: Vec<LockToVerify>,
         reads: SerializableReads,
         floor: Timestamp,
         options: CommitOptions,
-    ) -> CommitJob {
+    ) -> CommitParams {
         let client = self.inner.client.clone();
         // The TTL counts from the start timestamp, which is older than the transaction if it was prefetched.
         let age =
             std::time::Duration::from_millis(floor.physical_ms().saturating_sub(self.inner.start_ts.physical_ms()));
 
-        CommitJob {
-            ttl: client.inner.config.lock_ttl_for(mutations.len())
+        CommitParams {
+            lock_ttl: client.inner.config.lock_ttl_for(mutations.len())
                 + client.inner.clock.now().since(self.inner.started_at).max(age),
             client,
             start_ts: self.inner.start_ts,
@@ -252,10 +264,10 @@ impl Txn {
             mutations,
             locks_to_verify: unwritten_locks,
             lock_lease_end: None,
-            leader_takes_floor: false,
+            leader_fetches_min_commit_ts: false,
             reads,
-            known_read_counts: self.inner.store_read_counts.clone(),
-            spilled: false,
+            store_read_counts: self.inner.store_read_counts.clone(),
+            has_spilled: false,
         }
     }
 
@@ -264,11 +276,11 @@ impl Txn {
         let locks = {
             let mut state = self.inner.state.lock();
             state.has_ended = true;
-            if let Some(reads) = state.reads.take() {
+            if let Some(reads) = state.tracked_reads.take() {
                 reads.unregister(None);
             }
             state.spill_state = None;
-            state.buffer.take();
+            state.buffer.take_mutations();
             std::mem::take(&mut state.locks)
         };
 
@@ -279,7 +291,7 @@ impl Txn {
 
     /// Returns a future of the row lock release that a rollback or a failed commit has started.
     pub fn lock_release(&self) -> Option<LockRelease> {
-        self.inner.state.lock().release.clone()
+        self.inner.state.lock().background_lock_release.clone()
     }
 }
 
@@ -299,9 +311,9 @@ impl<'a> RowLockGuard<'a> {
     /// Releases the locks, and waits until the stores have done so. A following NOWAIT or SKIP LOCKED then finds the
     /// rows free.
     async fn release(&mut self) {
-        let released = self.locks.take_since(0);
+        let released = self.locks.take_requested_since(0);
         let inner = &self.txn.inner;
-        Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
+        Box::pin(inner.client.release_and_downgrade_locks(inner.start_ts, released, DowngradeRequest::default())).await;
     }
 
     /// Prepares the mutations of locked rows for the prewrite. Each will conflict only with versions newer than the one
@@ -321,7 +333,7 @@ impl<'a> RowLockGuard<'a> {
                 mutation.seen_ts = if trusts_locks { u64::MAX } else { seen_ts.0.max(1) };
             }
             if guarded_keys.contains(&mutation.key) {
-                let scope = self.locks.lock_to_verify(&mutation.key).scope;
+                let scope = self.locks.lock_to_verify(&mutation.key).grant_scope;
                 mutation.guard = Some(scope.map(RowLockPlace::from).unwrap_or_default());
             }
         }
@@ -341,8 +353,10 @@ impl Drop for RowLockGuard<'_> {
             // The locks must outlast their leases, so they are left to expire.
             return;
         }
-        if let Some(release) = client.start_release(*start_ts, self.locks.take_since(0), Downgrade::default()) {
-            self.txn.inner.state.lock().release = Some(release);
+        if let Some(release) =
+            client.start_lock_release(*start_ts, self.locks.take_requested_since(0), DowngradeRequest::default())
+        {
+            self.txn.inner.state.lock().background_lock_release = Some(release);
         }
     }
 }

@@ -13,39 +13,39 @@ use crate::{Instant, latch, row_locks::LockScope};
 pub(crate) struct HeldRowLocks {
     /// The lock state of each row, by key. The iteration order differs between runs, so methods that list keys sort
     /// them.
-    rows: HashMap<Bytes, HeldRowLock>,
-    /// The keys of `rows`, by the sequence number of their first request.
-    order: BTreeMap<usize, Bytes>,
+    locks_by_key: HashMap<Bytes, HeldRowLock>,
+    /// The keys of `locks_by_key`, by the sequence number of their first request.
+    keys_by_request_index: BTreeMap<usize, Bytes>,
     requested_count: usize,
     /// The lock upgrades that a rollback to a savepoint may have to undo. Maps a row and its previous lock mode to the
     /// sequence number of the last request that upgraded it.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
     /// The number of lock downgrades (changes to a weaker mode) that the transaction has started.
-    downgrades: u64,
+    downgrade_count: u64,
     /// The key range of each pack: a group of shared row locks that is held as a single lock on a synthetic key. The
     /// map is indexed by that key.
-    packs: BTreeMap<Bytes, KeyRange>,
+    pack_ranges_by_anchor: BTreeMap<Bytes, KeyRange>,
     /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
     unleasable_rows_filter: u128,
 }
 
 /// A request to the stores to weaken row locks.
 #[derive(Debug, Default)]
-pub(crate) struct Downgrade {
+pub(crate) struct DowngradeRequest {
     /// The sequence number of this downgrade within the transaction, from 1.
-    pub(crate) number: u64,
+    pub(crate) sequence_number: u64,
     /// The keys whose locks are weakened, grouped by store and by new lock mode.
-    pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
+    pub(crate) keys_by_store_and_mode: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row lock to verify at commit: it must have been held without interruption. `scope` is the region and Raft term in
-/// which the lock was granted, or `None` if it was never granted.
+/// A row lock to verify at commit: it must have been held without interruption. `grant_scope` is the region and Raft
+/// term in which the lock was granted, or `None` if it was never granted.
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
-    pub(crate) scope: Option<LockScope>,
+    pub(crate) grant_scope: Option<LockScope>,
     /// Set if `key` stands for a pack (many shared row locks held as one): the key range of the packed rows.
-    pub(crate) pack: Option<Box<KeyRange>>,
+    pub(crate) pack_range: Option<Box<KeyRange>>,
     /// Whether a commit may rely on a lease of this lock.
     pub(crate) is_leasable: bool,
     /// The start of the lock's lease, if it has one.
@@ -59,26 +59,26 @@ struct HeldRowLock {
     commit_ts_at_lock: Option<Timestamp>,
     /// The region and Raft term in which the lock was first granted. A later grant does not update this, because the
     /// lock may have been lost between the two grants.
-    scope: Option<LockScope>,
+    grant_scope: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
     /// The sequence number of the row's first lock request, among all lock requests of the transaction.
     request_index: usize,
     /// Whether the key had a committed row when the lock was last granted.
-    has_row: bool,
+    has_committed_row: bool,
     /// When the request was sent that has last granted the lock, if it came with a lease.
     lease_start: Option<Instant>,
 }
 
 fn bloom_filter_bit(key: &[u8]) -> u128 {
-    1 << (latch::hash(key) % 128)
+    1 << (latch::hash_key(key) % 128)
 }
 
 impl HeldRowLocks {
     /// Records that locks on `keys` are being requested from `store`.
     pub(crate) fn record_request(&mut self, keys: &[Bytes], mode: RowLockMode, store: StoreId) {
         for key in keys {
-            match self.rows.get_mut(key) {
+            match self.locks_by_key.get_mut(key) {
                 Some(row) => {
                     row.store = store;
                     row.lease_start = None;
@@ -94,14 +94,14 @@ impl HeldRowLocks {
                     let row = HeldRowLock {
                         mode,
                         commit_ts_at_lock: None,
-                        scope: None,
+                        grant_scope: None,
                         store,
                         request_index,
-                        has_row: false,
+                        has_committed_row: false,
                         lease_start: None,
                     };
-                    self.rows.insert(key.clone(), row);
-                    self.order.insert(request_index, key.clone());
+                    self.locks_by_key.insert(key.clone(), row);
+                    self.keys_by_request_index.insert(request_index, key.clone());
                 }
             }
         }
@@ -118,8 +118,8 @@ impl HeldRowLocks {
         commit_ts: Timestamp,
         scope: LockScope,
     ) -> bool {
-        let Some(row) = self.rows.get_mut(key) else { return true };
-        row.scope.get_or_insert(scope);
+        let Some(row) = self.locks_by_key.get_mut(key) else { return true };
+        row.grant_scope.get_or_insert(scope);
 
         if row.mode == RowLockMode::KeyShare {
             row.mode = mode.max(row.mode);
@@ -132,16 +132,22 @@ impl HeldRowLocks {
     }
 
     /// Completes [`Self::record_grant`]. A lease counts only in the region and term of the row's first grant.
-    pub(crate) fn record_row(&mut self, key: &Bytes, has_row: bool, scope: LockScope, lease_start: Option<Instant>) {
-        if let Some(row) = self.rows.get_mut(key) {
-            row.has_row = has_row;
-            row.lease_start = lease_start.filter(|_| row.scope == Some(scope));
+    pub(crate) fn record_existence_and_lease(
+        &mut self,
+        key: &Bytes,
+        has_row: bool,
+        scope: LockScope,
+        lease_start: Option<Instant>,
+    ) {
+        if let Some(row) = self.locks_by_key.get_mut(key) {
+            row.has_committed_row = has_row;
+            row.lease_start = lease_start.filter(|_| row.grant_scope == Some(scope));
         }
     }
 
     /// Returns whether a locked key had a committed row, or `None` if the key is not locked.
-    pub(crate) fn has_row(&self, key: &Bytes) -> Option<bool> {
-        self.rows.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.has_row)
+    pub(crate) fn has_committed_row(&self, key: &Bytes) -> Option<bool> {
+        self.locks_by_key.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.has_committed_row)
     }
 
     /// Records that a request about `key` may still reach its store at any time.
@@ -151,16 +157,16 @@ impl HeldRowLocks {
 
     /// Forgets a row whose lock was requested but not granted.
     pub(crate) fn cancel_request(&mut self, key: &Bytes) {
-        if self.rows.get(key).is_some_and(|row| row.commit_ts_at_lock.is_none()) {
+        if self.locks_by_key.get(key).is_some_and(|row| row.commit_ts_at_lock.is_none()) {
             self.remove(key);
         }
     }
 
     /// Forgets the lock on `key` and its upgrades. Returns the store that it was requested from.
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
-        let row = self.rows.remove(key)?;
-        self.order.remove(&row.request_index);
-        self.packs.remove(key);
+        let row = self.locks_by_key.remove(key)?;
+        self.keys_by_request_index.remove(&row.request_index);
+        self.pack_ranges_by_anchor.remove(key);
         if !self.upgrades.is_empty() {
             let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
             for upgrade in Vec::from_iter(self.upgrades.range(modes).map(|(upgrade, _)| upgrade.clone())) {
@@ -173,40 +179,40 @@ impl HeldRowLocks {
     /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`
     /// or a stronger one.
     pub(crate) fn commit_ts_if_held_in(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
-        self.rows.get(key).filter(|row| row.mode >= mode)?.commit_ts_at_lock
+        self.locks_by_key.get(key).filter(|row| row.mode >= mode)?.commit_ts_at_lock
     }
 
     /// Returns the mode in which a row is locked or requested.
     pub(crate) fn mode(&self, key: &Bytes) -> Option<RowLockMode> {
-        self.rows.get(key).map(|row| row.mode)
+        self.locks_by_key.get(key).map(|row| row.mode)
     }
 
     /// Returns the commit timestamp that the row had when it was locked, or `None` if it is not locked in any mode.
     pub(crate) fn commit_ts_at_lock(&self, key: &Bytes) -> Option<Timestamp> {
-        self.rows.get(key)?.commit_ts_at_lock
+        self.locks_by_key.get(key)?.commit_ts_at_lock
     }
 
     /// Returns the highest commit timestamp that any of the rows had when it was locked, or zero if none is locked.
     pub(crate) fn max_locked_commit_ts(&self) -> Timestamp {
-        self.rows.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
+        self.locks_by_key.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_since`] to get the locks requested
-    /// after this point.
+    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_requested_since`] to get the locks
+    /// requested after this point.
     pub(crate) fn request_count(&self) -> usize {
         self.requested_count
     }
 
     /// Removes the row locks that were requested since `place`, an earlier result of `request_count`. Returns their
     /// keys grouped by store, where the caller must release them.
-    pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
+    pub(crate) fn take_requested_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
+        let keys: Vec<Bytes> = self.keys_by_request_index.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_keys(&keys)
     }
 
     /// Undoes the lock upgrades made since `place`, an earlier result of `request_count`, for a rollback to a
     /// savepoint. Returns the downgrade request, which the caller must send to the stores.
-    pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
+    pub(crate) fn undo_upgrades_since(&mut self, place: usize) -> DowngradeRequest {
         let later_upgrades = self.upgrades.iter().filter(|(_, request_index)| **request_index >= place);
         let mut earlier_modes = Vec::from_iter(later_upgrades.map(|(upgrade, _)| upgrade.clone()));
         // A row's upgrades are sorted by mode, so this keeps its weakest one.
@@ -217,28 +223,29 @@ impl HeldRowLocks {
 
     /// Weakens the locks of `rows` to the given modes in this client's records. The caller must send the returned
     /// request to the stores.
-    pub(crate) fn downgrade(&mut self, rows: impl IntoIterator<Item = (Bytes, RowLockMode)>) -> Downgrade {
-        self.downgrades += 1;
-        let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
+    pub(crate) fn downgrade(&mut self, rows: impl IntoIterator<Item = (Bytes, RowLockMode)>) -> DowngradeRequest {
+        self.downgrade_count += 1;
+        let mut downgrade =
+            DowngradeRequest { sequence_number: self.downgrade_count, keys_by_store_and_mode: BTreeMap::new() };
         for (key, mode) in rows {
             // The downgrade may reach the store late, so the commit must check this lock instead of trusting its lease.
             self.forbid_lease(&key);
-            let Some(row) = self.rows.get_mut(&key) else { continue };
+            let Some(row) = self.locks_by_key.get_mut(&key) else { continue };
             row.mode = row.mode.min(mode);
-            downgrade.rows.entry((row.store, row.mode)).or_default().push(key);
+            downgrade.keys_by_store_and_mode.entry((row.store, row.mode)).or_default().push(key);
         }
         downgrade
     }
 
     /// Returns the number of lock downgrades (changes to a weaker mode) that the transaction has started.
-    pub(crate) fn downgrades(&self) -> u64 {
-        self.downgrades
+    pub(crate) fn downgrade_count(&self) -> u64 {
+        self.downgrade_count
     }
 
     /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `request_count`.
     /// Returns the removed keys, grouped by store.
     pub(crate) fn take_keys_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let is_later = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.request_index >= place);
+        let is_later = |key: &&Bytes| self.locks_by_key.get(*key).is_some_and(|row| row.request_index >= place);
         let keys: Vec<Bytes> = keys.iter().filter(is_later).cloned().collect();
         self.take_keys(&keys)
     }
@@ -259,7 +266,7 @@ impl HeldRowLocks {
 
     /// Returns the number of row locks held or requested. Shared locks that were merged to save memory do not count.
     pub(crate) fn len(&self) -> usize {
-        self.rows.len() - self.packs.len()
+        self.locks_by_key.len() - self.pack_ranges_by_anchor.len()
     }
 
     /// Returns the rows that are locked in NO KEY UPDATE or a stronger mode.
@@ -269,7 +276,7 @@ impl HeldRowLocks {
 
     /// The rows that are locked, in key order.
     fn granted_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRowLock)> {
-        let mut rows = Vec::from_iter(self.rows.iter().filter(|(_, row)| row.commit_ts_at_lock.is_some()));
+        let mut rows = Vec::from_iter(self.locks_by_key.iter().filter(|(_, row)| row.commit_ts_at_lock.is_some()));
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows.into_iter()
     }
@@ -278,9 +285,9 @@ impl HeldRowLocks {
     /// key order, and can be merged into one lock to save memory.
     pub(crate) fn shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
-        for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
+        for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_pack_anchor(key)) {
             let is_packable = row.mode <= RowLockMode::Share && row.commit_ts_at_lock > Some(Timestamp::ZERO);
-            if is_packable && let Some(scope) = row.scope {
+            if is_packable && let Some(scope) = row.grant_scope {
                 let (_, _, keys) =
                     groups.entry((row.mode, scope.region, scope.term)).or_insert((row.mode, scope, Vec::new()));
                 keys.push(key.clone());
@@ -290,16 +297,16 @@ impl HeldRowLocks {
     }
 
     /// Returns whether `key` is the synthetic key that stands for a pack: many shared row locks held as one.
-    pub(crate) fn is_anchor(&self, key: &Bytes) -> bool {
-        self.packs.contains_key(key)
+    pub(crate) fn is_pack_anchor(&self, key: &Bytes) -> bool {
+        self.pack_ranges_by_anchor.contains_key(key)
     }
 
     /// Returns a new synthetic key (an anchor) whose lock will replace many shared row locks, and records that lock as
     /// requested. `first` is the first of those rows. `owner` goes into the key to make it unique.
-    pub(crate) fn request_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
+    pub(crate) fn request_pack_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor =
             Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.requested_count.to_be_bytes()].concat());
-        if let Some(&HeldRowLock { mode, store, .. }) = self.rows.get(first) {
+        if let Some(&HeldRowLock { mode, store, .. }) = self.locks_by_key.get(first) {
             self.record_request(std::slice::from_ref(&anchor), mode, store);
         }
         anchor
@@ -308,52 +315,53 @@ impl HeldRowLocks {
     /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock counts as being as
     /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
     pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], scope: LockScope) {
-        let rows = || keys.iter().filter_map(|key| self.rows.get(key));
+        let rows = || keys.iter().filter_map(|key| self.locks_by_key.get(key));
         let oldest = rows().map(|row| row.request_index).min();
         let commit_ts_at_lock = rows().filter_map(|row| row.commit_ts_at_lock).max();
-        let (Some(request_index), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else {
+        let (Some(request_index), [first, .., last], Some(row)) = (oldest, keys, self.locks_by_key.get_mut(&anchor))
+        else {
             return;
         };
 
-        self.order.remove(&row.request_index);
+        self.keys_by_request_index.remove(&row.request_index);
         row.request_index = request_index;
         row.commit_ts_at_lock = commit_ts_at_lock;
-        row.scope = Some(scope);
+        row.grant_scope = Some(scope);
 
         for key in keys {
             self.remove(key);
         }
-        self.order.insert(request_index, anchor.clone());
-        self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
+        self.keys_by_request_index.insert(request_index, anchor.clone());
+        self.pack_ranges_by_anchor.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
     }
 
     /// Returns what the commit needs to verify that the lock on `key` was never lost.
     pub(crate) fn lock_to_verify(&self, key: &Bytes) -> LockToVerify {
         LockToVerify {
             key: key.clone(),
-            scope: self.rows.get(key).and_then(|row| row.scope),
-            pack: self.packs.get(key).cloned().map(Box::new),
-            is_leasable: !self.is_anchor(key) && self.unleasable_rows_filter & bloom_filter_bit(key) == 0,
-            lease_start: self.rows.get(key).and_then(|row| row.lease_start),
+            grant_scope: self.locks_by_key.get(key).and_then(|row| row.grant_scope),
+            pack_range: self.pack_ranges_by_anchor.get(key).cloned().map(Box::new),
+            is_leasable: !self.is_pack_anchor(key) && self.unleasable_rows_filter & bloom_filter_bit(key) == 0,
+            lease_start: self.locks_by_key.get(key).and_then(|row| row.lease_start),
         }
     }
 
     /// Forgets all row locks except those in the sorted list `locks`. Nothing is released at the stores.
     pub(crate) fn retain(&mut self, locks: &[LockToVerify]) {
         let stays = |key: &Bytes| locks.binary_search_by(|lock| lock.key.cmp(key)).is_ok();
-        self.rows.retain(|key, _| stays(key));
-        self.order.retain(|_, key| stays(key));
-        self.packs.retain(|key, _| stays(key));
+        self.locks_by_key.retain(|key, _| stays(key));
+        self.keys_by_request_index.retain(|_, key| stays(key));
+        self.pack_ranges_by_anchor.retain(|key, _| stays(key));
     }
 
     /// Returns the stores that hold the transaction's row locks.
     pub(crate) fn stores(&self) -> BTreeSet<StoreId> {
-        self.rows.values().map(|row| row.store).collect()
+        self.locks_by_key.values().map(|row| row.store).collect()
     }
 
     /// Returns the store that a row's lock was last requested from.
     pub(crate) fn store_of(&self, key: &Bytes) -> Option<StoreId> {
-        self.rows.get(key).map(|row| row.store)
+        self.locks_by_key.get(key).map(|row| row.store)
     }
 
     /// Returns the locked rows, in key order.
@@ -363,7 +371,7 @@ impl HeldRowLocks {
 
     /// Returns whether no row is locked or requested.
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.locks_by_key.is_empty()
     }
 }
 
@@ -391,12 +399,12 @@ mod tests {
         held_rows.record_request(&[key("a"), key("c")], RowLockMode::Update, STORE);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
 
-        assert_eq!(held_rows.take_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
+        assert_eq!(held_rows.take_requested_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
         assert_eq!(
             (held_rows.commit_ts_if_held_in(&key("a"), RowLockMode::Update), held_rows.commit_ts_at_lock(&key("b"))),
             (Some(Timestamp(5)), None)
         );
-        assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
+        assert_eq!(held_rows.take_requested_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
         assert!(held_rows.is_empty());
     }
 
@@ -405,7 +413,7 @@ mod tests {
         let mut held_rows = HeldRowLocks::default();
         held_rows.record_request(&[key("a"), key("b")], RowLockMode::Share, STORE);
         held_rows.retain(&[held_rows.lock_to_verify(&key("b"))]);
-        assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
+        assert_eq!(held_rows.take_requested_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
     }
 
     #[test]
@@ -431,10 +439,10 @@ mod tests {
     fn a_lock_of_a_later_leader_proves_nothing_about_the_time_before() {
         let mut held_rows = HeldRowLocks::default();
         held_rows.record_request(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert_eq!(held_rows.lock_to_verify(&key("a")).scope, None);
+        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_scope, None);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
         let later = LockScope { term: Term(6), ..PLACE };
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), later));
-        assert_eq!(held_rows.lock_to_verify(&key("a")).scope, Some(PLACE));
+        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_scope, Some(PLACE));
     }
 }

@@ -23,16 +23,16 @@ const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;
 /// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
 #[derive(Default)]
 pub(crate) struct LockHeartbeat {
-    owners: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,
-    running: AtomicBool,
+    txns_by_start_ts: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,
+    is_task_running: AtomicBool,
 }
 
 impl Client {
     /// Starts to send keep-alives for a transaction's row locks.
     pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
         let lock_heartbeat = &self.inner.lock_heartbeat;
-        lock_heartbeat.owners.lock().insert(start_ts, txn);
-        if lock_heartbeat.running.swap(true, Ordering::SeqCst) {
+        lock_heartbeat.txns_by_start_ts.lock().insert(start_ts, txn);
+        if lock_heartbeat.is_task_running.swap(true, Ordering::SeqCst) {
             return;
         }
 
@@ -44,7 +44,7 @@ impl Client {
             loop {
                 clock.sleep(pause).await;
                 let Some(inner) = inner.upgrade() else { return };
-                let client = Client { inner, trips: None };
+                let client = Client { inner, round_trips: None };
                 if !client.send_lock_heartbeats() {
                     return;
                 }
@@ -55,18 +55,18 @@ impl Client {
 
     /// Stops the keep-alives for a transaction that no longer has row locks.
     pub(crate) fn stop_lock_heartbeat(&self, start_ts: Timestamp) {
-        self.inner.lock_heartbeat.owners.lock().remove(&start_ts);
+        self.inner.lock_heartbeat.txns_by_start_ts.lock().remove(&start_ts);
     }
 
     /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
     fn send_lock_heartbeats(&self) -> bool {
         let mut owners_by_store_and_ttl: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {
-            let mut owners = self.inner.lock_heartbeat.owners.lock();
+            let mut owners = self.inner.lock_heartbeat.txns_by_start_ts.lock();
             owners.retain(|start_ts, txn| {
                 let Some(txn) = txn.upgrade() else { return false };
                 let ttl_ms = txn.lock_ttl().as_millis() as u64;
-                for store in txn.lock_stores() {
+                for store in txn.stores_with_row_locks() {
                     owners_by_store_and_ttl.entry((store, ttl_ms)).or_default().push(start_ts.0);
                 }
                 true
@@ -74,7 +74,7 @@ impl Client {
 
             // The flag is cleared under the lock, so a transaction that registers later starts a new task.
             if owners.is_empty() {
-                self.inner.lock_heartbeat.running.store(false, Ordering::SeqCst);
+                self.inner.lock_heartbeat.is_task_running.store(false, Ordering::SeqCst);
                 return false;
             }
         }

@@ -23,16 +23,16 @@ const MAX_CLOCK_READING_AGE: Duration = Duration::from_secs(2);
 
 /// The last reading of each store's monotonic clock, and the time of its arrival on this node's clock.
 #[derive(Debug, Default)]
-pub(crate) struct StoreClocks(BTreeMap<StoreId, (StoreTime, Instant)>);
+pub(crate) struct StoreClockReadings(BTreeMap<StoreId, (StoreTime, Instant)>);
 
-impl StoreClocks {
+impl StoreClockReadings {
     pub(crate) fn record(&mut self, store: StoreId, reading: StoreTime, arrival: Instant) {
         self.0.insert(store, (reading, arrival));
     }
 
     /// Returns a time that the store's clock has certainly reached when this node's clock shows `at`. Returns `None`
     /// without a reading from before `at`.
-    pub(crate) fn lower_bound(&self, store: StoreId, at: Instant) -> Option<StoreTime> {
+    pub(crate) fn min_store_time_at(&self, store: StoreId, at: Instant) -> Option<StoreTime> {
         let (reading, arrival) = self.0.get(&store).filter(|(_, arrival)| *arrival <= at)?;
         let elapsed_us = at.since(*arrival).as_micros() as u64 * (100 - MAX_DRIFT_PERCENT) / 100;
         Some(StoreTime { micros: reading.micros.saturating_add(elapsed_us), ..*reading })
@@ -41,12 +41,12 @@ impl StoreClocks {
 
 impl Client {
     /// Returns whether a commit can rely on leases of `locks`, instead of checking them after its prewrites.
-    pub(crate) fn can_lease(&self, locks: &[LockToVerify]) -> bool {
+    pub(crate) fn can_use_lock_leases(&self, locks: &[LockToVerify]) -> bool {
         (1..=MAX_LEASED_LOCKS).contains(&locks.len()) && locks.iter().all(|lock| lock.is_leasable)
     }
 
     /// Returns the start of the oldest lease of `locks`, if each has one that is younger than `max_age`.
-    pub(crate) fn lease_start(&self, locks: &[LockToVerify], max_age: Duration) -> Option<Instant> {
+    pub(crate) fn oldest_lock_lease_start(&self, locks: &[LockToVerify], max_age: Duration) -> Option<Instant> {
         // `None` is the least value, so one lock without a lease gives no start.
         let start = locks.iter().map(|lock| lock.lease_start.filter(|_| lock.is_leasable)).min()??;
         (self.inner.clock.now().since(start) < max_age).then_some(start)
@@ -54,9 +54,9 @@ impl Client {
 
     /// Returns those leaders of the sorted `mutations` whose clocks have no recent reading.
     pub(crate) fn leaders_with_unknown_clock(&self, mutations: &[Mutation]) -> BTreeSet<StoreId> {
-        let mut leaders = self.leaders_of(mutations).unwrap_or_default();
+        let mut leaders = self.cached_leader_stores(mutations).unwrap_or_default();
         let now = self.inner.clock.now();
-        let clocks = self.inner.store_reports.clocks.lock();
+        let clocks = self.inner.store_reports.clock_readings.lock();
         leaders
             .retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_CLOCK_READING_AGE));
         leaders
@@ -64,7 +64,7 @@ impl Client {
 
     /// Renews the leases of `locks`, and reads the clocks that the prewrites of `mutations` need. Returns the start of
     /// the new leases. Fails with [`Error::Conflict`] if a lock was lost.
-    pub(crate) async fn renew_leases(
+    pub(crate) async fn renew_lock_leases(
         &self,
         start_ts: Timestamp,
         locks: &[LockToVerify],
@@ -77,7 +77,7 @@ impl Client {
         // The leases count from before the requests, so they end here no later than at the stores.
         let start = self.inner.clock.now();
         let pings = join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_and_wait(store, ping.clone()))));
-        let (lock_check, _) = join(self.check_rows(start_ts, locks.to_vec(), self.deadline()), pings).await;
+        let (lock_check, _) = join(self.verify_row_locks(start_ts, locks.to_vec(), self.deadline()), pings).await;
         lock_check.map(|()| start)
     }
 

@@ -12,18 +12,18 @@ use crate::{
     Error, Reply,
     client::{
         Client, Txn,
-        read::{follower_read::ReadSource, wrong_answer},
+        read::{follower_read::ReadSource, unexpected_response_error},
         route::Deadline,
     },
 };
 
 /// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
-const PACK_BYTES: usize = 1 << 20;
+const MAX_PACK_KEY_BYTES: usize = 1 << 20;
 
 fn parse_is_held_reply(reply: Reply) -> Result<bool, Error> {
     match reply.response.body {
         Some(kv_response::Body::RowLocks(answer)) => Ok(answer.held),
-        _ => Err(wrong_answer("pack of row locks")),
+        _ => Err(unexpected_response_error("pack of row locks")),
     }
 }
 
@@ -35,14 +35,14 @@ impl Txn {
         let groups = self.state()?.locks.shared_lock_groups();
         for (mode, scope, keys) in groups {
             // The client forgets the single keys, so a serializable transaction records them as reads first.
-            if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
-                reads.add_locked(keys.iter());
+            if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.tracked_reads) {
+                reads.add_locked_rows(keys.iter());
             }
 
-            let keys_per_pack = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
+            let keys_per_pack = MAX_PACK_KEY_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
             for keys in keys.chunks(keys_per_pack).filter(|keys| keys.len() > 1) {
                 // The anchor is a synthetic key, whose one lock stands for the whole pack.
-                let anchor = self.state()?.locks.request_anchor(&keys[0], self.start_ts());
+                let anchor = self.state()?.locks.request_pack_anchor(&keys[0], self.start_ts());
                 let request = || {
                     Body::RowLocks(RowLocksRequest {
                         start_ts: self.start_ts().0,
@@ -69,22 +69,23 @@ impl Txn {
 impl Client {
     /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range spans.
     /// Fails with [`Error::Conflict`] if one of those regions has had another leader since the locks were granted.
-    pub(in crate::client) async fn check_pack(
+    pub(in crate::client) async fn verify_lock_pack(
         &self,
         start_ts: Timestamp,
         anchor: &LockToVerify,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
+        let Some(mut rest) = anchor.pack_range.as_deref().cloned() else { return Ok(()) };
         let request = |_: KeyRange| {
             let action = RowLocksAction::Check as i32;
-            let granted = anchor.scope.map(Into::into);
+            let granted = anchor.grant_scope.map(Into::into);
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
 
         let reverse = false;
         loop {
-            let (part, reply) = self.call_clipped(&rest, reverse, ReadSource::Leader, deadline, request).await?;
+            let (part, reply) =
+                self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, deadline, request).await?;
             if !parse_is_held_reply(reply)? {
                 return Err(Error::Conflict { key: part.start });
             }

@@ -25,7 +25,7 @@ use crate::{
     client::{
         Client,
         backoff::Backoff,
-        read::{unexpected_key_error, wrong_answer},
+        read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
     },
     error::KeyErrorClass,
@@ -33,12 +33,12 @@ use crate::{
 };
 
 /// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
-pub(in crate::client) const RESOLVE_BATCH_LOCKS: u32 = 1024;
+pub(in crate::client) const LOCKS_PER_RESOLVE_BATCH: u32 = 1024;
 
 /// The state of one operation's waits for other transactions' locks.
 pub(crate) struct LockResolveState {
     backoff: Backoff,
-    max_neighbour_locks: u32,
+    max_extra_locks_to_resolve: u32,
     /// The timestamp that the operation reads at; `None` for a write.
     read_ts: Option<Timestamp>,
     /// The start timestamps of transactions that are known to commit only above `read_ts`. The read may ignore their
@@ -46,7 +46,7 @@ pub(crate) struct LockResolveState {
     bypassed_txns: Vec<u64>,
     /// Whether to fail with a conflict instead of waiting for a large transaction that has written its locks before
     /// COMMIT. Such a transaction may hold them for a long time.
-    yields_to_large_txn: bool,
+    fails_on_spilled_lock: bool,
 }
 
 impl LockResolveState {
@@ -55,29 +55,29 @@ impl LockResolveState {
     pub(crate) fn for_keys() -> Self {
         LockResolveState {
             backoff: Backoff::LOCK,
-            max_neighbour_locks: 0,
+            max_extra_locks_to_resolve: 0,
             read_ts: None,
             bypassed_txns: Vec::new(),
-            yields_to_large_txn: false,
+            fails_on_spilled_lock: false,
         }
     }
 
     /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in
     /// batches.
     pub(crate) fn for_range() -> Self {
-        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_keys() }
+        LockResolveState { max_extra_locks_to_resolve: LOCKS_PER_RESOLVE_BATCH, ..Self::for_keys() }
     }
 
     /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that
     /// has written its locks before COMMIT, but fails with a conflict.
     pub(crate) fn for_point_write() -> Self {
-        LockResolveState { yields_to_large_txn: true, ..Self::for_keys() }
+        LockResolveState { fails_on_spilled_lock: true, ..Self::for_keys() }
     }
 
     /// Creates the lock wait state for a write of many keys. Unlike `for_point_write`, it resolves a blocking
     /// transaction's locks in batches, because that transaction has probably locked the next keys too.
     pub(crate) fn for_bulk_write() -> Self {
-        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_point_write() }
+        LockResolveState { max_extra_locks_to_resolve: LOCKS_PER_RESOLVE_BATCH, ..Self::for_point_write() }
     }
 
     /// Creates the lock wait state for point reads at `read_ts`.
@@ -87,7 +87,7 @@ impl LockResolveState {
 
     /// Creates the wait state for a scan at `read_ts`.
     pub(crate) fn for_scan(read_ts: Timestamp) -> Self {
-        LockResolveState { max_neighbour_locks: RESOLVE_BATCH_LOCKS, ..Self::for_point_read(read_ts) }
+        LockResolveState { max_extra_locks_to_resolve: LOCKS_PER_RESOLVE_BATCH, ..Self::for_point_read(read_ts) }
     }
 
     /// Returns the start timestamps of the transactions whose locks the read may ignore.
@@ -114,7 +114,7 @@ pub(crate) enum TxnOutcome {
 
 impl Client {
     /// Resolves a lock, or waits briefly for its owner. The caller then retries its read or write.
-    pub(crate) fn resolve_or_wait<'a>(
+    pub(crate) fn resolve_lock_or_wait<'a>(
         &'a self,
         lock: &'a LockRecord,
         wait: &'a mut LockResolveState,
@@ -126,20 +126,22 @@ impl Client {
             };
             match self.lock_owner_status(lock, wait.read_ts, deadline).await? {
                 TxnOutcome::Committed(commit_ts) => {
-                    self.resolve(lock, commit_ts, wait.max_neighbour_locks, deadline).await
+                    self.resolve_lock(lock, commit_ts, wait.max_extra_locks_to_resolve, deadline).await
                 }
-                TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.max_neighbour_locks, deadline).await,
+                TxnOutcome::RolledBack => {
+                    self.resolve_lock(lock, Timestamp::ZERO, wait.max_extra_locks_to_resolve, deadline).await
+                }
                 // The owner can only commit after this read's snapshot, so the retry ignores its locks.
                 TxnOutcome::Above => {
                     wait.bypassed_txns.push(lock.start_ts);
                     Ok(())
                 }
                 // A large transaction, which locks its keys ahead of its commit, may keep them for long.
-                TxnOutcome::Alive(_) if wait.yields_to_large_txn && lock.spilled => {
+                TxnOutcome::Alive(_) if wait.fails_on_spilled_lock && lock.spilled => {
                     Err(Error::Conflict { key: lock.key.clone() })
                 }
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => {
-                    self.pause(&mut wait.backoff, Duration::ZERO, deadline, &reason()).await
+                    self.back_off(&mut wait.backoff, Duration::ZERO, deadline, &reason()).await
                 }
             }
         })
@@ -184,7 +186,7 @@ impl Client {
 
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::CheckTxn(check)) = reply.response.body else {
-            return Err(wrong_answer("transaction check"));
+            return Err(unexpected_response_error("transaction check"));
         };
         if let Some(error) = check.error {
             return match KeyErrorClass::from(error) {
@@ -199,7 +201,7 @@ impl Client {
             Some(Outcome::TtlMs(_)) if check.passed => Ok(TxnOutcome::Above),
             Some(Outcome::TtlMs(ms)) => Ok(TxnOutcome::Alive(Duration::from_millis(ms))),
             Some(Outcome::AsyncLock(lock)) => self.resolve_async_commit(primary, start_ts, lock, deadline).await,
-            None => Err(wrong_answer("transaction check")),
+            None => Err(unexpected_response_error("transaction check")),
         }
     }
 
@@ -231,7 +233,9 @@ impl Client {
         };
         let (_, reply) = self.call(primary, deadline, request).await?;
 
-        let Some(kv_response::Body::Commit(response)) = reply.response.body else { return Err(wrong_answer("commit")) };
+        let Some(kv_response::Body::Commit(response)) = reply.response.body else {
+            return Err(unexpected_response_error("commit"));
+        };
         match response.error.map(KeyErrorClass::from) {
             None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
             Some(KeyErrorClass::Error(Error::Aborted)) => Ok(TxnOutcome::RolledBack),
@@ -257,10 +261,10 @@ impl Client {
             let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..keys_in_region].to_vec() };
             let attempt =
                 self.send_once(&route, Body::CheckSecondaries(request), backoff.attempt_timeout(), deadline).await;
-            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
 
             let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
-                return Err(wrong_answer("check of secondaries"));
+                return Err(unexpected_response_error("check of secondaries"));
             };
             if let Some(error) = check.error {
                 return Err(unexpected_key_error(KeyErrorClass::from(error)));
@@ -269,7 +273,7 @@ impl Client {
                 Some(Found::MinCommitTs(ts)) => commit_ts = commit_ts.max(Timestamp(ts)),
                 Some(Found::CommitTs(ts)) => return Ok(Some(Timestamp(ts))),
                 Some(Found::RolledBack(_)) => return Ok(None),
-                None => return Err(wrong_answer("check of secondaries")),
+                None => return Err(unexpected_response_error("check of secondaries")),
             }
             keys.drain(..keys_in_region);
         }
@@ -286,7 +290,7 @@ impl Client {
         let request = || Body::Rollback(RollbackRequest { keys: vec![primary.clone()], start_ts: start_ts.0 });
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
-            return Err(wrong_answer("rollback"));
+            return Err(unexpected_response_error("rollback"));
         };
         match response.error {
             Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
@@ -296,7 +300,7 @@ impl Client {
     }
 
     /// Commits the lock of a finished transaction at `commit_ts`, or rolls it back if `commit_ts` is zero.
-    pub(in crate::client) async fn resolve(
+    pub(in crate::client) async fn resolve_lock(
         &self,
         lock: &LockRecord,
         commit_ts: Timestamp,
@@ -318,7 +322,7 @@ impl Client {
 
         let (_, reply) = self.call(&lock.key, deadline, request).await?;
         let Some(kv_response::Body::Resolve(response)) = reply.response.body else {
-            return Err(wrong_answer("resolve"));
+            return Err(unexpected_response_error("resolve"));
         };
         match response.error {
             Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),

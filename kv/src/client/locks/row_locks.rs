@@ -21,7 +21,7 @@ use proto::{
 };
 
 use super::{
-    held_locks::{Downgrade, LockToVerify},
+    held_locks::{DowngradeRequest, LockToVerify},
     resolver::LockResolveState,
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
         Client, OwnChange,
         backoff::Backoff,
         buffer::{BufferLookup, NEWEST_GENERATION},
-        read::{unexpected_key_error, wrong_answer},
+        read::{unexpected_key_error, unexpected_response_error},
         route::{AttemptOutcome, Deadline},
         txn::Txn,
     },
@@ -40,16 +40,16 @@ use crate::{
 };
 
 /// Maximum number of rows in one request.
-pub(super) const MAX_KEYS: usize = 1024;
+pub(super) const MAX_KEYS_PER_REQUEST: usize = 1024;
 /// A call that locks many rows pauses after this many, to check whether the locks take too much memory.
-const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
+const KEYS_PER_SPILL_CHECK: usize = 16 * MAX_KEYS_PER_REQUEST;
 /// Maximum bytes of the statement text that a lock request carries, for lock listings and deadlock reports.
-const MAX_LABEL_BYTES: usize = 200;
+const MAX_STATEMENT_TEXT_BYTES: usize = 200;
 
 /// The timeout of one `Await` request, which tells deadlock detection that a transaction waits for others to end. If
-/// the store does not answer, the request is repeated after `AWAIT_RETRY_PAUSE`.
-const AWAIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-const AWAIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// the store does not answer, the request is repeated after `TXN_WAIT_RETRY_PAUSE`.
+const TXN_WAIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const TXN_WAIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A future that completes when the stores have released row locks, or have failed to answer. The release runs in a
 /// background task, so the future need not be polled.
@@ -130,7 +130,7 @@ impl Txn {
     pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
         let rows = keys.iter().map(|key| (key.clone(), mode));
         let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
-        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
     /// Weakens the write locks on those of `keys` that the transaction has not written after all. The rows stay locked,
@@ -148,8 +148,8 @@ impl Txn {
             };
 
             // A speculative statement has only noted its locks so far, so no store has to be told.
-            if let Some(log) = &mut state.speculation {
-                for lock in log.locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
+            if let Some(log) = &mut state.speculation_log {
+                for lock in log.deferred_locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
                     lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
                 }
                 return;
@@ -159,7 +159,7 @@ impl Txn {
                 Vec::from_iter(keys.into_iter().filter_map(|key| Some((key.clone(), weaker(state.locks.mode(key)?)?))));
             state.locks.downgrade(rows)
         };
-        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
     /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
@@ -171,7 +171,7 @@ impl Txn {
     /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one, or has deferred it.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
         self.state().is_ok_and(|state| {
-            let mut deferred_locks = state.speculation.iter().flat_map(|log| &log.locks);
+            let mut deferred_locks = state.speculation_log.iter().flat_map(|log| &log.deferred_locks);
             state.locks.commit_ts_if_held_in(key, mode).is_some()
                 || deferred_locks.any(|lock| lock.key == *key && lock.mode >= mode)
         })
@@ -179,7 +179,7 @@ impl Txn {
 
     /// Returns whether the key had a committed row when this transaction locked it, or `None` if it holds no such lock.
     pub fn locked_key_has_row(&self, key: &Bytes) -> Option<bool> {
-        self.state().ok()?.locks.has_row(key)
+        self.state().ok()?.locks.has_committed_row(key)
     }
 
     /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
@@ -196,13 +196,13 @@ impl Txn {
             let Some(store) = store else { return Error::Aborted };
 
             let header =
-                RequestHeader { deadline_ms: AWAIT_REQUEST_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
+                RequestHeader { deadline_ms: TXN_WAIT_REQUEST_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
             let request = RowLocksRequest {
                 start_ts: self.start_ts().0,
                 action: RowLocksAction::Await as i32,
                 keys: vec![key.clone()],
                 transactions: others.iter().map(|other| other.0).collect(),
-                label: label.slice(..label.len().min(MAX_LABEL_BYTES)),
+                label: label.slice(..label.len().min(MAX_STATEMENT_TEXT_BYTES)),
                 twin: self.paired_start_ts().0,
                 ..RowLocksRequest::default()
             };
@@ -216,7 +216,7 @@ impl Txn {
                     }
                 }
                 // Deadlocks are not detected while the store is unreachable.
-                _ => client.inner.clock.sleep(AWAIT_RETRY_PAUSE).await,
+                _ => client.inner.clock.sleep(TXN_WAIT_RETRY_PAUSE).await,
             }
         }
     }
@@ -231,9 +231,9 @@ impl Txn {
         Box::pin(async move {
             let snapshot = self.read_ts_taken().filter(|_| !lock.absent);
             let mut rows = Vec::new();
-            for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
+            for keys in keys.chunks(KEYS_PER_SPILL_CHECK) {
                 rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
-                self.make_room_for_locks().await?;
+                self.spill_or_pack_row_locks().await?;
             }
             Ok(rows)
         })
@@ -269,7 +269,7 @@ impl Txn {
                 if needs_several_rounds { Box::pin(self.try_lock_all(keys, lock, parents)).await? } else { None };
             let mut rows = match rows_in_one_round {
                 Some(rows) => rows,
-                None => self.lock_any_order(keys, keys.to_vec(), lock, None).await?,
+                None => self.lock_unsorted_keys(keys, keys.to_vec(), lock, None).await?,
             };
 
             let state = self.state()?;
@@ -297,8 +297,8 @@ impl Txn {
         let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
 
         let (rows, parent_rows) = try_join(
-            self.lock_any_order(keys, keys.to_vec(), &lock, None),
-            self.lock_any_order(&parents, parents.clone(), &key_share, None),
+            self.lock_unsorted_keys(keys, keys.to_vec(), &lock, None),
+            self.lock_unsorted_keys(&parents, parents.clone(), &key_share, None),
         )
         .await?;
 
@@ -356,12 +356,12 @@ impl Txn {
             }
         }
 
-        let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
+        let mut rows = self.lock_unsorted_keys(keys, requested_keys, lock, snapshot).await?;
         // A key that was inserted without a lock may only now turn out to be a duplicate.
         self.check_unlocked_inserts(keys, &rows)?;
 
         // Bulk-loaded versions do not show which keys have changed since the transaction's own snapshot.
-        if let Some(substitute) = &self.substitute {
+        if let Some(substitute) = &self.substitute_snapshot {
             for (row, key) in rows.iter_mut().zip(keys) {
                 if substitute.newer_keys().contains(key) {
                     row.commit_ts = row.commit_ts.max(substitute.ts.next());
@@ -388,7 +388,7 @@ impl Txn {
 
     /// Locks the keys in `requested_keys`, which is a subset of `keys` and need not be sorted. Returns one row for each
     /// of `keys`, with a default row for those that are not in `requested_keys`.
-    async fn lock_any_order(
+    async fn lock_unsorted_keys(
         &self,
         keys: &[Bytes],
         mut requested_keys: Vec<Bytes>,
@@ -404,7 +404,7 @@ impl Txn {
             2.. if lock.on_locked == OnLocked::Skip => {
                 Box::pin(self.lock_in_parallel(&requested_keys, lock, snapshot)).await?
             }
-            _ => self.lock_at_stores(&requested_keys, lock, snapshot).await?,
+            _ => self.lock_region_by_region(&requested_keys, lock, snapshot).await?,
         };
 
         if requested_keys == keys {
@@ -426,7 +426,7 @@ impl Txn {
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
         let groups = self.client().group_by_region(keys.to_vec(), |key| key, self.client().deadline()).await?;
-        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_at_stores(keys, lock, snapshot)));
+        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_region_by_region(keys, lock, snapshot)));
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
@@ -435,18 +435,18 @@ impl Txn {
     pub(in crate::client) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self.state().map(|state| {
-            Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_anchor(key)).cloned())
+            Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_pack_anchor(key)).cloned())
         })?;
 
         let mut rest = &keys[..];
         let mut retry = RowLockRetryState::new(self.client(), None);
         while !rest.is_empty() {
-            let rows = self.lock_first_region(rest, &lock, &mut retry).await?;
+            let rows = self.lock_keys_in_first_region(rest, &lock, &mut retry).await?;
             let mut state = self.state()?;
             for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
                 // The lock becomes a buffered write. Until that is stored, the row lock must not be lost, which the
                 // guard verifies.
-                state.guarded_keys.insert(key.clone());
+                state.lock_verified_keys.insert(key.clone());
                 state.buffer.lock(key.clone())?;
             }
             rest = &rest[rows.len()..];
@@ -455,7 +455,7 @@ impl Txn {
     }
 
     /// Locks the sorted `keys` region by region, in key order.
-    async fn lock_at_stores(
+    async fn lock_region_by_region(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -471,13 +471,13 @@ impl Txn {
 
         // A speculative statement must defer its locks, so it fails here. Real locks need heartbeats, or they expire.
         self.state()?.forbid_speculation()?;
-        self.keep_alive();
+        self.start_lock_heartbeat();
 
         let mut retry = RowLockRetryState::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         while rows.len() < keys.len() {
             let rest = &keys[rows.len()..];
-            let attempt = self.lock_first_region(rest, lock, &mut retry);
+            let attempt = self.lock_keys_in_first_region(rest, lock, &mut retry);
             let region_rows = match wait_end {
                 None => attempt.await?,
                 Some(wait_end) => {
@@ -501,7 +501,7 @@ impl Txn {
 
     /// Sends one lock request, with those of the sorted `keys` that lie in the first key's region. Returns the locked
     /// rows, which correspond to a prefix of `keys`. An empty result means that the caller must try again.
-    async fn lock_first_region(
+    async fn lock_keys_in_first_region(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -514,7 +514,7 @@ impl Txn {
 
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
-        let body = Body::LockRows(self.request(keys, lock, retry.snapshot_ts)?);
+        let body = Body::LockRows(self.build_lock_request(keys, lock, retry.snapshot_ts)?);
         let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
 
@@ -525,12 +525,12 @@ impl Txn {
                 state.locks.forbid_lease(key);
             }
         }
-        let Some(reply) = client.finish_attempt(attempt, &mut retry.backoff, retry.deadline).await? else {
+        let Some(reply) = client.reply_or_back_off(attempt, &mut retry.backoff, retry.deadline).await? else {
             return Ok(Vec::new());
         };
 
         let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
-            return Err(wrong_answer("row lock"));
+            return Err(unexpected_response_error("row lock"));
         };
         // The store is responsive, so renew the deadline: a lock wait may take any time.
         retry.deadline = client.deadline();
@@ -540,20 +540,20 @@ impl Txn {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
                 // The request was cut short at a spilled lock, and is now past it.
-                if retry.max_keys < MAX_KEYS {
-                    retry.max_keys = MAX_KEYS;
-                    retry.lock_wait = LockResolveState::for_keys();
+                if retry.max_keys < MAX_KEYS_PER_REQUEST {
+                    retry.max_keys = MAX_KEYS_PER_REQUEST;
+                    retry.resolve_state = LockResolveState::for_keys();
                 }
                 let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.on_locks_granted(keys, scope, lock, lease_start, response.rows)
             }
-            None => Err(wrong_answer("row lock")),
+            None => Err(unexpected_response_error("row lock")),
             Some(KeyErrorClass::Locked(stored_lock)) => {
                 // The store remembers a spilled lock's owner only briefly. So skip its row before another one is met.
                 if stored_lock.spilled && lock.on_locked == OnLocked::Skip {
                     retry.max_keys = keys.partition_point(|key| *key <= stored_lock.key).max(1);
                 }
-                client.resolve_or_wait(&stored_lock, &mut retry.lock_wait, retry.deadline).await?;
+                client.resolve_lock_or_wait(&stored_lock, &mut retry.resolve_state, retry.deadline).await?;
                 Ok(Vec::new())
             }
             Some(refusal) => Err(unexpected_key_error(refusal)),
@@ -561,7 +561,7 @@ impl Txn {
     }
 
     /// Builds the request that locks `keys`. `snapshot_ts` is the timestamp at which the caller has read them, or 0.
-    pub(in crate::client) fn request(
+    pub(in crate::client) fn build_lock_request(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -577,7 +577,7 @@ impl Txn {
         let (held_keys, downgrades) = {
             let state = self.state()?;
             let held_keys = keys.iter().filter(|key| state.locks.commit_ts_at_lock(key).is_some()).cloned().collect();
-            (held_keys, state.locks.downgrades())
+            (held_keys, state.locks.downgrade_count())
         };
 
         Ok(LockRowsRequest {
@@ -587,7 +587,7 @@ impl Txn {
             policy: policy as i32,
             absent: lock.absent,
             ttl_ms: self.inner.lock_ttl().as_millis() as u64,
-            label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
+            label: lock.label.slice(..lock.label.len().min(MAX_STATEMENT_TEXT_BYTES)),
             spilled: self.may_have_spilled(keys),
             twin: self.paired_start_ts().0,
             held: held_keys,
@@ -623,13 +623,13 @@ impl Txn {
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if !row.skipped
                     && !is_hint
-                    && let Some(reads) = &mut state.reads
+                    && let Some(reads) = &mut state.tracked_reads
                 {
                     // The key stays unlocked, so a serializable transaction must validate this read at commit.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if state.locks.record_grant(key, lock.mode, commit_ts, scope) {
-                state.locks.record_row(key, row.exists, scope, lease_start);
+                state.locks.record_existence_and_lease(key, row.exists, scope, lease_start);
             } else {
                 // The row has changed since this transaction first locked it, so that lock was lost, for example in a
                 // leader change.
@@ -655,7 +655,7 @@ impl Txn {
 }
 
 /// Builds the requests that release row locks at their stores.
-fn release_requests(
+fn build_release_requests(
     start_ts: Timestamp,
     rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
 ) -> impl Iterator<Item = (StoreId, RowLocksRequest)> {
@@ -666,7 +666,7 @@ fn release_requests(
         ..RowLocksRequest::default()
     };
     let of_store = move |(store, keys): (StoreId, Vec<Bytes>)| {
-        keys.chunks(MAX_KEYS).map(|keys| (store, request(keys))).collect::<Vec<_>>()
+        keys.chunks(MAX_KEYS_PER_REQUEST).map(|keys| (store, request(keys))).collect::<Vec<_>>()
     };
     rows.into_iter().flat_map(of_store)
 }
@@ -675,7 +675,7 @@ fn release_requests(
 struct RowLockRetryState {
     deadline: Deadline,
     backoff: Backoff,
-    lock_wait: LockResolveState,
+    resolve_state: LockResolveState,
     /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
     /// The most keys that the next request may have; at least 1.
@@ -688,9 +688,9 @@ impl RowLockRetryState {
         RowLockRetryState {
             deadline: client.deadline(),
             backoff: Backoff::ROUTING,
-            lock_wait: LockResolveState::for_keys(),
+            resolve_state: LockResolveState::for_keys(),
             snapshot_ts,
-            max_keys: MAX_KEYS,
+            max_keys: MAX_KEYS_PER_REQUEST,
         }
     }
 }
@@ -702,27 +702,27 @@ impl Client {
         start_ts: Timestamp,
         rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
     ) {
-        for (store, request) in release_requests(start_ts, rows) {
+        for (store, request) in build_release_requests(start_ts, rows) {
             self.send_in_background(store, request);
         }
     }
 
     /// Releases row locks, and waits for the stores.
     pub(crate) async fn release_rows_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
-        let requests: Vec<_> = release_requests(start_ts, rows).collect();
+        let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
         join_all(requests.into_iter().map(|(store, request)| self.send_and_wait(store, request))).await;
     }
 
     /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
     /// future is dropped.
-    pub(crate) async fn undo_row_locks(
+    pub(crate) async fn release_and_downgrade_locks(
         &self,
         start_ts: Timestamp,
         released: BTreeMap<StoreId, Vec<Bytes>>,
-        downgrade: Downgrade,
+        downgrade: DowngradeRequest,
     ) {
         let is_remote = released.keys().any(|store| Some(*store) != self.inner.rpc.local_store());
-        if let Some(release) = self.start_release(start_ts, released, downgrade) {
+        if let Some(release) = self.start_lock_release(start_ts, released, downgrade) {
             // The wait counts as a round trip on the statement's critical path, unless only this node's store is asked.
             let mark = crate::critical_path::PathMark::now();
             release.await;
@@ -731,19 +731,20 @@ impl Client {
     }
 
     /// Starts to release some row locks and downgrade others. Returns `None` if there is nothing to do.
-    pub(crate) fn start_release(
+    pub(crate) fn start_lock_release(
         &self,
         start_ts: Timestamp,
         released: BTreeMap<StoreId, Vec<Bytes>>,
-        downgrade: Downgrade,
+        downgrade: DowngradeRequest,
     ) -> Option<LockRelease> {
-        let mut requests: Vec<_> = release_requests(start_ts, released).collect();
+        let mut requests: Vec<_> = build_release_requests(start_ts, released).collect();
         // A downgrade request is a release request with another action and the new mode.
-        for ((store, mode), keys) in downgrade.rows {
-            for (store, request) in release_requests(start_ts, [(store, keys)]) {
+        for ((store, mode), keys) in downgrade.keys_by_store_and_mode {
+            for (store, request) in build_release_requests(start_ts, [(store, keys)]) {
                 let action = RowLocksAction::Downgrade as i32;
                 let mode = mode as i32;
-                requests.push((store, RowLocksRequest { action, mode, downgrades: downgrade.number, ..request }));
+                requests
+                    .push((store, RowLocksRequest { action, mode, downgrades: downgrade.sequence_number, ..request }));
             }
         }
         if requests.is_empty() {
@@ -779,8 +780,10 @@ impl Client {
     pub async fn row_locks(&self) -> Result<Vec<(StoreId, RowLockStatus)>, Error> {
         let list = RowLocksRequest { action: RowLocksAction::List as i32, ..RowLocksRequest::default() };
         let mut locks = Vec::new();
-        for (store, answer) in self.broadcast(Body::RowLocks(list)).await? {
-            let kv_response::Body::RowLocks(answer) = answer else { return Err(wrong_answer("row lock list")) };
+        for (store, answer) in self.broadcast_to_stores(Body::RowLocks(list)).await? {
+            let kv_response::Body::RowLocks(answer) = answer else {
+                return Err(unexpected_response_error("row lock list"));
+            };
             locks.extend(answer.locks.into_iter().map(|lock| (store, lock)));
         }
         Ok(locks)
@@ -789,25 +792,25 @@ impl Client {
     /// Asks the stores whether the row locks in the sorted list `locks` were held without interruption. Fails with
     /// `Error::Conflict` if not. Each request names the Raft term in which the lock was granted, so that a lock that
     /// was lost and granted again in a later term does not count.
-    pub(crate) async fn check_rows(
+    pub(crate) async fn verify_row_locks(
         &self,
         start_ts: Timestamp,
         locks: Vec<LockToVerify>,
         deadline: Deadline,
     ) -> Result<(), Error> {
         // A pack (many shared locks held as one) covers a key range, which may span several regions by now.
-        for anchor in locks.iter().filter(|lock| lock.pack.is_some()) {
-            Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
+        for anchor in locks.iter().filter(|lock| lock.pack_range.is_some()) {
+            Box::pin(self.verify_lock_pack(start_ts, anchor, deadline)).await?;
         }
 
-        let regions = locks.chunk_by(|a, b| a.scope == b.scope);
-        let checks = Vec::from_iter(regions.map(|locks| self.check_region_rows(start_ts, locks, deadline)));
+        let regions = locks.chunk_by(|a, b| a.grant_scope == b.grant_scope);
+        let checks = Vec::from_iter(regions.map(|locks| self.verify_region_row_locks(start_ts, locks, deadline)));
         try_join_all(checks).await.map(drop)
     }
 
     /// Checks that the sorted locks `rest`, all granted in one region and Raft term, are still held. Fails with
     /// [`Error::Conflict`] if not.
-    async fn check_region_rows(
+    async fn verify_region_row_locks(
         &self,
         start_ts: Timestamp,
         mut rest: &[LockToVerify],
@@ -816,9 +819,10 @@ impl Client {
         let mut backoff = Backoff::ROUTING;
         while let Some(first) = rest.first() {
             let route = self.locate(&first.key, deadline).await?;
-            let keys_in_region = rest.partition_point(|lock| route.region.range.contains(&lock.key)).clamp(1, MAX_KEYS);
+            let keys_in_region =
+                rest.partition_point(|lock| route.region.range.contains(&lock.key)).clamp(1, MAX_KEYS_PER_REQUEST);
             let (region_keys, others) = rest.split_at(keys_in_region);
-            let granted = first.scope.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
+            let granted = first.grant_scope.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
 
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,
@@ -829,11 +833,11 @@ impl Client {
             });
 
             let attempt = self.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
-            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
             match reply.response.body {
                 Some(kv_response::Body::RowLocks(answer)) if answer.held => rest = others,
                 Some(kv_response::Body::RowLocks(_)) => return Err(Error::Conflict { key: first.key.clone() }),
-                _ => return Err(wrong_answer("row lock check")),
+                _ => return Err(unexpected_response_error("row lock check")),
             }
         }
         Ok(())

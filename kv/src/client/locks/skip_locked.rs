@@ -13,7 +13,7 @@ use proto::{
     wire::{LockRowsRequest, kv_request::Body, kv_response},
 };
 
-use super::row_locks::{LockedRow, MAX_KEYS, RowLock};
+use super::row_locks::{LockedRow, MAX_KEYS_PER_REQUEST, RowLock};
 use crate::{
     Error,
     client::{Route, Txn, backoff::Backoff, route::AttemptOutcome},
@@ -23,7 +23,7 @@ use crate::{
 impl Txn {
     /// Returns whether a statement may read more rows than it needs, as candidates for [`Txn::lock_first_free`].
     pub fn may_read_lock_candidates(&self) -> bool {
-        !self.is_serializable() && !self.has_spilled() && !self.is_speculating() && self.substitute.is_none()
+        !self.is_serializable() && !self.has_spilled() && !self.is_speculating() && self.substitute_snapshot.is_none()
     }
 
     /// Locks at most `limit` rows: the first of `candidates` that are free and exist. `lock` must skip locked rows.
@@ -39,13 +39,13 @@ impl Txn {
         Box::pin(async move {
             if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
                 let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
-                let count = self.count_untouched_candidates(&route, candidates)?;
+                let count = self.count_leading_unlocked_keys(&route, candidates)?;
                 let place = self.lock_place();
                 // With spare candidates, one request lets the leader choose. If its outcome is unknown, whatever it may
                 // have locked is released, and the ordinary request below follows.
                 if count > limit {
                     match self.request_candidate_locks(&route, &candidates[..count], limit, lock).await? {
-                        Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
+                        Some(rows) => return self.spill_or_pack_row_locks().await.map(|()| rows),
                         None => self.restore_locks(place).await,
                     }
                 }
@@ -57,10 +57,10 @@ impl Txn {
 
     /// Counts the leading candidates that are distinct, lie in the region, and are neither locked nor written by this
     /// transaction. The leader can tell by itself which of those count for the limit.
-    fn count_untouched_candidates(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
+    fn count_leading_unlocked_keys(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
         let state = self.state()?;
         let mut earlier_keys = BTreeSet::new();
-        let plain = candidates.iter().take(MAX_KEYS).take_while(|&key| {
+        let plain = candidates.iter().take(MAX_KEYS_PER_REQUEST).take_while(|&key| {
             route.region.range.contains(key)
                 && state.locks.mode(key).is_none()
                 && state.newest_write(key).is_none()
@@ -80,10 +80,10 @@ impl Txn {
         let client = self.read_client();
         let timeout = Backoff::ROUTING.attempt_timeout();
 
-        self.keep_alive();
+        self.start_lock_heartbeat();
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
-        let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
+        let request = self.build_lock_request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
         let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
         // Some lock modes come with a lease, a time for which the leader keeps the lock. It counts from before the
         // request.

@@ -18,14 +18,14 @@ impl Txn {
     /// `parent`. Sends no request to another node, and returns `false` if this node leads the key.
     pub async fn try_omit_insert_lock(&self, key: &Bytes, parent: &Bytes) -> bool {
         let client = self.client();
-        let route = client.inner.regions.read().locate(key);
-        let Some(route) = route.filter(|route| client.local_follower(route).is_some() && self.is_new_row(parent))
+        let route = client.inner.region_map.read().locate(key);
+        let Some(route) = route.filter(|route| client.local_follower_store(route).is_some() && self.is_new_row(parent))
         else {
             return false;
         };
 
         // A row, or a delete after the transaction's start, would fail the commit of an insert without a lock.
-        let response = client.read_own_replica(&route, key).await;
+        let response = client.read_local_replica(&route, key).await;
         let is_free = response.is_some_and(|row| row.is_absent && Timestamp(row.commit_ts) <= self.start_ts());
         self.inner.state.lock().has_unlocked_inserts |= is_free;
         is_free
@@ -36,7 +36,7 @@ impl Txn {
         let state = self.inner.state.lock();
         state.spill_state.is_none()
             && state.newest_write(key).is_some_and(|(_, value)| value.is_some())
-            && state.locks.has_row(key) == Some(false)
+            && state.locks.has_committed_row(key) == Some(false)
             && state.locks.commit_ts_at_lock(key).is_some_and(|version| version <= self.start_ts())
     }
 

@@ -46,10 +46,10 @@ use crate::{
 };
 
 /// A range with more regions than this is left out of a barrier, because a short statement reads few of them.
-const MAX_RANGE_REGIONS: usize = 16;
+const MAX_REGIONS_PER_RANGE: usize = 16;
 /// The number of a region's reads that may go to the leader despite a barrier, before the next barrier is sent. The
 /// writes that were in flight have ended by then.
-const READS_BEFORE_RENEWAL: u32 = 4;
+const LEADER_READS_PER_BARRIER: u32 = 4;
 /// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
 const MAX_REMEMBERED_REGIONS: usize = 1024;
 
@@ -60,7 +60,7 @@ type SnapshotRegionKey = (Timestamp, RegionId, Epoch);
 /// What a barrier knows of one region at one snapshot.
 #[derive(Default)]
 struct RegionBarrier {
-    answer: Option<SharedBarrierResponse>,
+    leader_response: Option<SharedBarrierResponse>,
     /// How many more reads may go to the leader before a barrier is sent.
     leader_reads_left: u32,
 }
@@ -68,12 +68,12 @@ struct RegionBarrier {
 /// The read indexes that one statement has obtained. Clones share them.
 #[derive(Clone, Default)]
 pub struct ReadBarrier {
-    entries: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionBarrier>>>,
-    ranges: Option<Arc<[KeyRange]>>,
+    region_barriers: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionBarrier>>>,
+    expected_read_ranges: Option<Arc<[KeyRange]>>,
     catalog_version: Option<u64>,
 }
 
-fn entry_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
+fn snapshot_region_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
     (ts, route.region.id, route.region.epoch)
 }
 
@@ -87,7 +87,7 @@ fn usable_read_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn
 }
 
 /// Returns whether `request` may read `key`.
-fn reads_key(request: &Body, key: &Bytes) -> bool {
+fn may_read_key(request: &Body, key: &Bytes) -> bool {
     match request {
         Body::Get(get) => get.keys.contains(key),
         Body::ScanSpans(scan) => {
@@ -102,9 +102,9 @@ impl Txn {
     /// repeatedly is listed twice. The reads by keys and by spans then share one round trip; see [`ReadBarrier`].
     pub fn expect_reads(&mut self, ranges: &Arc<[KeyRange]>) {
         if ranges.len() > 1 {
-            self.barrier.get_or_insert_default().ranges = Some(Arc::clone(ranges));
+            self.read_barrier.get_or_insert_default().expected_read_ranges = Some(Arc::clone(ranges));
             if self.inner.read_source == ReadSource::Leader {
-                self.client().wake_own_regions(ranges);
+                self.client().wake_locally_led_regions(ranges);
             }
         }
     }
@@ -113,36 +113,36 @@ impl Txn {
     /// another version of the catalog are dropped, because they may be older than the bulk load of an index.
     pub fn share_barrier(&mut self, shared: &mut Option<ReadBarrier>, catalog_version: u64) {
         let catalog_version = Some(catalog_version);
-        let mut candidates = [self.barrier.take(), shared.take()].into_iter().flatten();
+        let mut candidates = [self.read_barrier.take(), shared.take()].into_iter().flatten();
         let barrier = candidates.find(|barrier| barrier.catalog_version == catalog_version).unwrap_or_default();
-        self.barrier = Some(ReadBarrier { ranges: None, catalog_version, ..barrier });
-        shared.clone_from(&self.barrier);
+        self.read_barrier = Some(ReadBarrier { expected_read_ranges: None, catalog_version, ..barrier });
+        shared.clone_from(&self.read_barrier);
     }
 
     /// Returns the barrier if reads may use it. A follower may lack the transaction's spilled writes and bulk-loaded
     /// keys, because both can be stored after the read index.
     pub(in crate::client) fn usable_barrier(&self, state: &State) -> Option<&ReadBarrier> {
         let has_bulk_loaded = state.has_bulk_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
-        let is_current = self.inner.read_source == ReadSource::Leader && self.substitute.is_none();
-        self.barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
+        let is_current = self.inner.read_source == ReadSource::Leader && self.substitute_snapshot.is_none();
+        self.read_barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
     }
 }
 
 impl ReadBarrier {
     /// Returns the read index for the keys that `is_read` accepts, if the leader has already answered.
-    pub(super) fn known_index(
+    pub(super) fn known_read_index(
         &self,
         ts: Timestamp,
         route: &Route,
         is_read: impl Fn(&Bytes) -> bool,
     ) -> Option<LogIndex> {
-        let entries = self.entries.lock();
-        let answer = entries.get(&entry_key(ts, route))?.answer.as_ref()?.peek()?;
+        let entries = self.region_barriers.lock();
+        let answer = entries.get(&snapshot_region_key(ts, route))?.leader_response.as_ref()?.peek()?;
         usable_read_index(answer, route, is_read)
     }
 
     /// Reads this node's replica of a region that is led elsewhere. Returns `None` if the leader must answer.
-    pub(super) async fn read(
+    pub(super) async fn try_follower_read(
         &self,
         client: &Client,
         ts: Timestamp,
@@ -151,14 +151,14 @@ impl ReadBarrier {
         deadline: Deadline,
     ) -> Option<Reply> {
         let answer = self.response_for(client, ts, route)?.await;
-        if let Some(index) = usable_read_index(&answer, route, |key| reads_key(&request, key))
-            && let Some(reply) = client.read_at_index(route, index, request, Vec::new(), deadline).await
+        if let Some(index) = usable_read_index(&answer, route, |key| may_read_key(&request, key))
+            && let Some(reply) = client.read_follower_at_index(route, index, request, Vec::new(), deadline).await
         {
             return Some(reply);
         }
 
         // This read goes to the leader, which brings the next barrier closer.
-        if let Some(entry) = self.entries.lock().get_mut(&entry_key(ts, route)) {
+        if let Some(entry) = self.region_barriers.lock().get_mut(&snapshot_region_key(ts, route)) {
             entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
         }
         None
@@ -166,16 +166,18 @@ impl ReadBarrier {
 
     /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
     fn response_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
-        let key = entry_key(ts, route);
-        let mut entries = self.entries.lock();
+        let key = snapshot_region_key(ts, route);
+        let mut entries = self.region_barriers.lock();
         let routes = match entries.get(&key) {
-            Some(entry) if entry.leader_reads_left > 0 => return entry.answer.clone(),
+            Some(entry) if entry.leader_reads_left > 0 => return entry.leader_response.clone(),
             // The region's second read, or a renewal: a barrier for this region alone.
             Some(_) => vec![route.clone()],
             // The region's first read: a barrier for all announced regions that have none yet.
             None => {
-                let mut routes = client.barrier_routes(self.ranges.as_deref().unwrap_or_default());
-                routes.retain(|route| entries.get(&entry_key(ts, route)).is_none_or(|entry| entry.answer.is_none()));
+                let mut routes = client.barrier_routes(self.expected_read_ranges.as_deref().unwrap_or_default());
+                routes.retain(|route| {
+                    entries.get(&snapshot_region_key(ts, route)).is_none_or(|entry| entry.leader_response.is_none())
+                });
                 routes
             }
         };
@@ -189,7 +191,7 @@ impl ReadBarrier {
         let by_leader = client.group_by_leader(routes);
 
         for (routes, followers) in by_leader.into_values() {
-            let keys = Vec::from_iter(routes.iter().map(|route| entry_key(ts, route)));
+            let keys = Vec::from_iter(routes.iter().map(|route| snapshot_region_key(ts, route)));
             let request = ReadBarrierRequest { read_ts: ts.0, followers };
             let mut answer = client.clone().send_barrier(routes, request).boxed();
             // The caller drives the request that it waits for, which saves a switch of threads.
@@ -200,11 +202,12 @@ impl ReadBarrier {
             }
 
             let answer = answer.shared();
-            let entry = || RegionBarrier { answer: Some(answer.clone()), leader_reads_left: READS_BEFORE_RENEWAL };
+            let entry =
+                || RegionBarrier { leader_response: Some(answer.clone()), leader_reads_left: LEADER_READS_PER_BARRIER };
             entries.extend(keys.into_iter().map(|key| (key, entry())));
         }
 
-        entries.get(&key)?.answer.clone()
+        entries.get(&key)?.leader_response.clone()
     }
 }
 
@@ -226,8 +229,8 @@ impl Client {
 
     /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its
     /// first read a round trip. Of a larger range, it is not known which regions will be read.
-    fn wake_own_regions(&self, ranges: &[KeyRange]) {
-        let regions = self.inner.regions.read();
+    fn wake_locally_led_regions(&self, ranges: &[KeyRange]) {
+        let regions = self.inner.region_map.read();
         let local_store = self.inner.rpc.local_store();
         let sole_target = |range: &KeyRange| {
             let mut routes = regions.routes_in(range);
@@ -238,7 +241,7 @@ impl Client {
             Some(Target { region: route.region.id, epoch: route.region.epoch, term: None })
         };
 
-        let mut targets = Vec::from_iter(ranges.iter().take(MAX_RANGE_REGIONS).filter_map(sole_target));
+        let mut targets = Vec::from_iter(ranges.iter().take(MAX_REGIONS_PER_RANGE).filter_map(sole_target));
         drop(regions);
 
         targets.sort_unstable_by_key(|target| target.region);
@@ -256,16 +259,16 @@ impl Client {
 
     /// Returns the cached regions of `ranges` that this node follows; none unless at least two ranges have one.
     fn barrier_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
-        let regions = self.inner.regions.read();
+        let regions = self.inner.region_map.read();
         let mut routes = Vec::new();
         let mut remote_ranges = 0;
         for range in ranges.iter().take(MAX_BARRIER_REGIONS) {
-            let range_routes = Vec::from_iter(regions.routes_in(range).take(MAX_RANGE_REGIONS + 1));
-            let is_followed = |route: &Route| self.local_follower(route).is_some();
+            let range_routes = Vec::from_iter(regions.routes_in(range).take(MAX_REGIONS_PER_RANGE + 1));
+            let is_followed = |route: &Route| self.local_follower_store(route).is_some();
             if range_routes.iter().any(is_followed) {
                 remote_ranges += 1;
             }
-            if range_routes.len() <= MAX_RANGE_REGIONS {
+            if range_routes.len() <= MAX_REGIONS_PER_RANGE {
                 routes.extend(range_routes.into_iter().filter(is_followed));
             }
         }
@@ -292,7 +295,7 @@ impl Client {
             // Spare the reads of the other regions a second timeout.
             AttemptOutcome::Lost(_) => {
                 for route in &routes[1..] {
-                    self.inner.regions.write().on_silence(route);
+                    self.inner.region_map.write().on_silence(route);
                 }
             }
             AttemptOutcome::Again { .. } | AttemptOutcome::Failed(_) => {}
@@ -301,7 +304,7 @@ impl Client {
     }
 
     /// Reads this node's replica once it has applied `index`. Returns `None` after any error.
-    pub(in crate::client) async fn read_at_index(
+    pub(in crate::client) async fn read_follower_at_index(
         &self,
         route: &Route,
         index: LogIndex,
@@ -309,8 +312,8 @@ impl Client {
         committed_txns: Vec<u64>,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let timeout = self.remaining(deadline).min(FIRST_ATTEMPT_TIMEOUT);
-        let mut request = self.request(route, body, timeout, ReadSource::Nearest);
+        let timeout = self.time_until(deadline).min(FIRST_ATTEMPT_TIMEOUT);
+        let mut request = self.build_request(route, body, timeout, ReadSource::Nearest);
 
         // The replica waits for the index, and treats the locks of `committed_txns` as committed.
         let header = request.header.as_mut()?;

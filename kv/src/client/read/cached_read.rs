@@ -16,12 +16,12 @@ use crate::{
 impl Txn {
     /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it.
     pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let (read, state) = self.cached_read(keys.first()?, |key| keys.contains(key))?;
+        let (read, state) = self.prepare_cached_read(keys.first()?, |key| keys.contains(key))?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
 
         // The transaction's own writes replace the committed values.
         for (key, value) in keys.iter().zip(&mut values) {
-            match state.lookup_own_write(key, self.generation()) {
+            match state.lookup_own_write(key, self.visible_write_generation()) {
                 BufferLookup::Value(own_value) => *value = Some(own_value),
                 BufferLookup::Gone => *value = None,
                 BufferLookup::Unknown => {}
@@ -36,21 +36,25 @@ impl Txn {
             return None;
         }
 
-        let (read, mut state) = self.cached_read(&span.start, |key| span.contains(key))?;
+        let (read, mut state) = self.prepare_cached_read(&span.start, |key| span.contains(key))?;
         let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
 
         let mut page = SpanPage { rows, rest };
-        self.complete_page(&mut state, span, options, &mut page).ok()?;
+        self.merge_and_track_page(&mut state, span, options, &mut page).ok()?;
         Some(page)
     }
 
     /// Describes a read of the region of `key` in this node's store, and locks the transaction's state. Returns `None`
     /// if another store must answer, if the snapshot is not taken yet, or if the transaction counts its requests,
     /// tracks its reads or has spilled writes. `is_read` accepts all keys of the read.
-    fn cached_read(&self, key: &[u8], is_read: impl Fn(&Bytes) -> bool) -> Option<(CachedRead, MutexGuard<'_, State>)> {
+    fn prepare_cached_read(
+        &self,
+        key: &[u8],
+        is_read: impl Fn(&Bytes) -> bool,
+    ) -> Option<(CachedRead, MutexGuard<'_, State>)> {
         let client = &self.inner.client;
-        let ts = self.read_ts_taken().filter(|_| self.trips.is_none() && !self.is_speculating())?;
-        let route = client.inner.regions.read().locate(key)?;
+        let ts = self.read_ts_taken().filter(|_| self.round_trips.is_none() && !self.is_speculating())?;
+        let route = client.inner.region_map.read().locate(key)?;
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
 
         let state = self.inner.state.lock();
@@ -58,10 +62,10 @@ impl Txn {
             None
         } else {
             // A follower may answer only at a read index from the leader.
-            Some(self.usable_barrier(&state)?.known_index(ts, &route, is_read)?)
+            Some(self.usable_barrier(&state)?.known_read_index(ts, &route, is_read)?)
         };
 
-        if state.reads.is_some() || state.spill_state.is_some() {
+        if state.tracked_reads.is_some() || state.spill_state.is_some() {
             return None;
         }
         Some((CachedRead { target, ts, read_index }, state))

@@ -48,14 +48,14 @@ impl Client {
     }
 
     /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
-    pub(in crate::client) fn local_follower(&self, route: &Route) -> Option<StoreId> {
+    pub(in crate::client) fn local_follower_store(&self, route: &Route) -> Option<StoreId> {
         let local_store = self.inner.rpc.local_store()?;
         let is_follower = local_store != route.store && route.region.peer_on(local_store).is_some();
         is_follower.then_some(local_store)
     }
 
     /// Like [`Client::read_local_follower`], but first passes the read's barrier if it has one.
-    pub(super) async fn read_nearby(
+    pub(super) async fn read_follower_after_barrier(
         &self,
         route: &Route,
         body: Body,
@@ -63,7 +63,7 @@ impl Client {
         deadline: Deadline,
     ) -> Option<Reply> {
         match options.barrier {
-            Some(barrier) => barrier.read(self, options.ts, route, body, deadline).await,
+            Some(barrier) => barrier.try_follower_read(self, options.ts, route, body, deadline).await,
             None => self.read_local_follower(route, body, deadline).await,
         }
     }
@@ -76,8 +76,8 @@ impl Client {
         body: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let follower = self.local_follower(route)?;
-        let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
+        let follower = self.local_follower_store(route)?;
+        let request = self.build_request(route, body, self.time_until(deadline), ReadSource::Nearest);
         self.count_round_trip(route);
 
         let reply = self.inner.rpc.call(follower, request).await.ok()?;

@@ -23,16 +23,16 @@ use proto::{
 use raftstore::{Instant, Target};
 
 use super::parse_get_reply;
-use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE};
+use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
 
 /// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
-const DEMAND_PER_READ: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 / 2);
+const LEASE_DEMAND_PER_READ: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 / 2);
 /// The demand above which the gateway asks for leases.
 const LEASE_DEMAND_THRESHOLD: Duration = Duration::from_millis(100);
 /// The size of the bucket, which bridges the pauses between bursts of reads.
-const MAX_DEMAND: Duration = Duration::from_secs(1);
+const MAX_LEASE_DEMAND: Duration = Duration::from_secs(1);
 /// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 * 4 / 5);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 * 4 / 5);
 /// Maximum number of entries. Beyond it all are dropped, and those in demand return after a few reads.
 const MAX_LEASE_SCOPES: usize = 4096;
 
@@ -50,8 +50,9 @@ struct LeaseState {
 
 impl LeaseState {
     fn count_read(&mut self, start: Instant, now: Instant) {
-        if now.since(start) < DEMAND_PER_READ {
-            self.demand_drained_at = (self.demand_drained_at.max(now) + DEMAND_PER_READ).min(now + MAX_DEMAND);
+        if now.since(start) < LEASE_DEMAND_PER_READ {
+            self.demand_drained_at =
+                (self.demand_drained_at.max(now) + LEASE_DEMAND_PER_READ).min(now + MAX_LEASE_DEMAND);
         }
     }
 
@@ -89,7 +90,7 @@ impl Client {
         // A lease is the leader's promise not to write a table for a time, in which this node's follower may answer.
         // When a new one is due, the read goes to the leader and asks for it.
         let mut wants_lease = false;
-        let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
+        let scope = self.inner.region_map.read().locate(key).and_then(|route| self.lease_scope(&route, key));
         if let Some(scope) = scope {
             let (is_due, lease) = leases.update(scope, |entry| (entry.claim_lease_request(start), entry.lease));
             wants_lease = is_due;
@@ -114,7 +115,8 @@ impl Client {
             leases.update(scope, |entry| {
                 entry.count_read(start, clock.now());
                 // The lease counts from before the request, so it ends here no later than at the leader.
-                entry.lease = entry.lease.max(get.lease_index.map(|index| (start + READ_LEASE, LogIndex(index))));
+                entry.lease =
+                    entry.lease.max(get.lease_index.map(|index| (start + READ_LEASE_DURATION, LogIndex(index))));
             });
         }
 
@@ -123,7 +125,7 @@ impl Client {
 
     /// Returns `None` unless `key` belongs to a user table, and this node follows its region.
     fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<LeaseScope> {
-        self.local_follower(route)?;
+        self.local_follower_store(route)?;
         Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
     }
 }

@@ -31,11 +31,11 @@ pub(crate) struct PointReadOptions<'a> {
     /// Which replicas may answer.
     pub(crate) source: ReadSource,
     /// Which of the transaction's spilled writes (uncommitted, but already in the stores) the read sees, if it has any.
-    pub(crate) own: Option<OwnWrites>,
+    pub(crate) own_spilled_writes: Option<OwnWrites>,
     /// The barrier after which this node's follower may answer instead of the leader.
     pub(crate) barrier: Option<&'a ReadBarrier>,
     /// The handle that makes and records the read, if it speculates.
-    pub(crate) speculation: Option<&'a super::Txn>,
+    pub(crate) speculating_txn: Option<&'a super::Txn>,
 }
 
 impl PointReadOptions<'_> {
@@ -53,8 +53,13 @@ impl Client {
             Err(KeyErrorClass::Locked(_)) => {
                 // Only a read at a timestamp can wait for the lock's transaction, or resolve the lock.
                 let ts = self.timestamp().await?;
-                let options =
-                    PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None };
+                let options = PointReadOptions {
+                    ts,
+                    source: ReadSource::Leader,
+                    own_spilled_writes: None,
+                    barrier: None,
+                    speculating_txn: None,
+                };
                 self.read_at(key, options).await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
@@ -68,7 +73,7 @@ impl Client {
         options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
         Box::pin(async move {
-            let pairs = self.read_region(vec![key], options, self.deadline()).await?;
+            let pairs = self.read_keys_in_region(vec![key], options, self.deadline()).await?;
             Ok(pairs.into_iter().next().map(|pair| pair.value))
         })
     }
@@ -82,26 +87,27 @@ impl Client {
         Box::pin(async move {
             let deadline = self.deadline();
             let is_in_one_region = |first: &Bytes, last: &Bytes| {
-                self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
+                self.inner.region_map.read().locate(first).is_some_and(|route| route.region.range.contains(last))
             };
             let fits_one_request = match &keys[..] {
                 [first, .., last] => keys.len() <= MAX_KEYS_PER_REQUEST && is_in_one_region(first, last),
                 _ => true,
             };
             if fits_one_request {
-                return self.read_region(keys, options, deadline).await;
+                return self.read_keys_in_region(keys, options, deadline).await;
             }
 
             let groups = self.group_by_region(keys, |key| key, deadline).await?;
             let batches = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS_PER_REQUEST));
-            let answers = try_join_all(batches.map(|keys| self.read_region(keys.to_vec(), options, deadline))).await?;
+            let answers =
+                try_join_all(batches.map(|keys| self.read_keys_in_region(keys.to_vec(), options, deadline))).await?;
             Ok(answers.into_iter().flatten().collect())
         })
     }
 
     /// Reads sorted keys that are expected to lie in one region, and returns those that exist. Uses several requests if
     /// the region has been split meanwhile.
-    async fn read_region(
+    async fn read_keys_in_region(
         &self,
         mut unread_keys: Vec<Bytes>,
         options: PointReadOptions<'_>,
@@ -120,7 +126,7 @@ impl Client {
             let request = Body::Get(GetRequest {
                 keys: unread_keys[..keys_in_region].to_vec(),
                 read_ts: options.ts.0,
-                own: options.own,
+                own: options.own_spilled_writes,
                 passed: lock_wait.bypassed_txns(),
                 wants_lease: false,
             });
@@ -139,7 +145,7 @@ impl Client {
                     tries_follower = options.allows_follower();
                 }
                 // The lock's transaction may commit below the snapshot. The keys stay unread, and are asked for again.
-                Err(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
+                Err(KeyErrorClass::Locked(lock)) => self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Err(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
@@ -158,21 +164,23 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Option<Reply>, Error> {
         // These two futures are boxed, so that they do not enlarge that of a read from the leader.
-        if let Some(txn) = options.speculation {
+        if let Some(txn) = options.speculating_txn {
             return Box::pin(txn.read_speculatively(route, request, deadline)).await.map(Some);
         }
-        if tries_follower && self.local_follower(route).is_some() {
-            return Ok(Box::pin(self.read_nearby(route, request, options, deadline)).await);
+        if tries_follower && self.local_follower_store(route).is_some() {
+            return Ok(Box::pin(self.read_follower_after_barrier(route, request, options, deadline)).await);
         }
 
         let attempt = self.send_once_to(route, options.source, request, backoff.attempt_timeout(), deadline).await;
-        self.finish_attempt(attempt, backoff, deadline).await
+        self.reply_or_back_off(attempt, backoff, deadline).await
     }
 }
 
 /// Returns the pairs of a reply, or the store's refusal. Fails if the reply is of another kind.
 fn parse_get_reply(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
-    let Some(kv_response::Body::Get(response)) = reply.response.body else { return Err(wrong_answer("get")) };
+    let Some(kv_response::Body::Get(response)) = reply.response.body else {
+        return Err(unexpected_response_error("get"));
+    };
     match response.error {
         Some(error) => Ok(Err(KeyErrorClass::from(error))),
         None => Ok(Ok(response.pairs)),
@@ -180,7 +188,7 @@ fn parse_get_reply(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>,
 }
 
 /// Returns the error for a response whose type does not match the request.
-pub(crate) fn wrong_answer(description: &str) -> Error {
+pub(crate) fn unexpected_response_error(description: &str) -> Error {
     Error::Corrupt(format!("the answer to a {description} request is of another kind"))
 }
 

@@ -9,12 +9,15 @@ use proto::{
     wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
-use super::{follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error, wrong_answer};
+use super::{
+    follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error,
+    unexpected_response_error,
+};
 use crate::{
     Error, ScanChunk,
     client::{
         Client, Txn, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockResolveState,
-        speculation::misspeculation, txn,
+        speculation::speculation_failed_error, txn,
     },
     error::KeyErrorClass,
 };
@@ -69,10 +72,10 @@ pub struct Scan {
     remaining_range: Option<KeyRange>,
     remaining_rows: Option<u64>,
     changed_after: Timestamp,
-    nearest: Option<Box<NearestSearch>>,
+    nearest_search: Option<Box<NearestSearch>>,
     /// The handle that makes and records the reads, if it speculates.
-    speculation: Option<Box<Txn>>,
-    pending_page: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
+    speculating_txn: Option<Box<Txn>>,
+    prefetched_page: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
 /// One page of scan results as the store returned it, without the transaction's buffered writes.
@@ -107,15 +110,15 @@ impl Scan {
             remaining_range,
             remaining_rows,
             changed_after: Timestamp::ZERO,
-            nearest: None,
-            speculation: None,
-            pending_page: None,
+            nearest_search: None,
+            speculating_txn: None,
+            prefetched_page: None,
         }
     }
 
     /// Makes the scan a part of the speculation of `txn`, if it has one.
     pub(crate) fn with_speculation(self, txn: &Txn) -> Self {
-        Scan { speculation: txn.is_speculating().then(|| Box::new(txn.clone())), ..self }
+        Scan { speculating_txn: txn.is_speculating().then(|| Box::new(txn.clone())), ..self }
     }
 
     /// Restricts the scan to keys that were written or deleted after `ts`.
@@ -129,7 +132,7 @@ impl Scan {
     pub fn nearest(self, search: NearestSearch) -> Self {
         // Each buffered write may replace an entry that the store returns.
         let count = search.count.saturating_add(u32::try_from(self.own_writes.len()).unwrap_or(u32::MAX));
-        Scan { nearest: Some(Box::new(NearestSearch { count, ..search })), ..self }
+        Scan { nearest_search: Some(Box::new(NearestSearch { count, ..search })), ..self }
     }
 
     /// Excludes the scan from a serializable transaction's read set. For rows that are never shown to the user.
@@ -149,7 +152,7 @@ impl Scan {
                 return Ok(None);
             }
 
-            let fetched = match self.pending_page.take() {
+            let fetched = match self.prefetched_page.take() {
                 Some(prefetch) => match prefetch.await {
                     Ok(fetched) => fetched?,
                     Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
@@ -157,13 +160,13 @@ impl Scan {
                 None => {
                     let Some(rest) = self.remaining_range.take() else { return Ok(None) };
                     let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
-                    let request = self.request(rest, read_ts);
+                    let request = self.build_request(rest, read_ts);
                     let wants_plain_rows =
                         self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0;
                     // A speculative statement reads this node's replica, and records the read for its validation.
-                    match &self.speculation {
-                        Some(txn) if wants_plain_rows => Box::pin(fetch_speculatively(txn, request)).await?,
-                        _ => fetch(&self.client, request, self.source).await?,
+                    match &self.speculating_txn {
+                        Some(txn) if wants_plain_rows => Box::pin(fetch_page_speculatively(txn, request)).await?,
+                        _ => fetch_page(&self.client, request, self.source).await?,
                     }
                 }
             };
@@ -188,14 +191,14 @@ impl Scan {
         while let Some(rest) = self.remaining_range.take() {
             // This search reads no version, so it needs no timestamp. Its row count is above zero while a graph is not
             // ready.
-            let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
+            let page = fetch_page(&self.client, self.build_request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
             is_building = is_building || page.response.rows > 0;
             self.remaining_range = page.remaining_range;
         }
         Ok(is_building)
     }
 
-    fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
+    fn build_request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
         // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
         let limit = self.remaining_rows.map_or(0, |left| left + self.own_writes.len() as u64);
         ScanRequest {
@@ -207,11 +210,11 @@ impl Scan {
             keys_only: self.options.keys_only,
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             wanted: self.options.wanted.clone(),
-            own: self.spill_view.own(),
+            own: self.spill_view.visible_own_writes(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,
             is_bulk: self.options.on_demand,
-            nearest: self.nearest.clone(),
+            nearest: self.nearest_search.clone(),
         }
     }
 
@@ -219,22 +222,22 @@ impl Scan {
     fn prefetch(&mut self) {
         if self.remaining_rows == Some(0)
             || self.options.on_demand
-            || self.nearest.is_some()
-            || self.speculation.is_some()
+            || self.nearest_search.is_some()
+            || self.speculating_txn.is_some()
         {
             return;
         }
 
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
-        let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
+        let request = ScanRequest { is_bulk: true, ..self.build_request(rest, read_ts) };
         let client = self.client.clone();
         let source = self.source;
 
         let (send, receive) = oneshot::channel();
-        self.pending_page = Some(receive);
+        self.prefetched_page = Some(receive);
         let task = async move {
             // The send fails if the scan was dropped.
-            let _ = send.send(fetch(&client, request, source).await);
+            let _ = send.send(fetch_page(&client, request, source).await);
         };
         self.client.inner.spawner.spawn_bulk(task.boxed());
     }
@@ -292,7 +295,7 @@ impl Scan {
 }
 
 /// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
-async fn fetch(client: &Client, request: ScanRequest, mut source: ReadSource) -> Result<FetchedPage, Error> {
+async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSource) -> Result<FetchedPage, Error> {
     let deadline = client.deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
     let mut lock_wait = LockResolveState::for_scan(Timestamp(request.read_ts));
@@ -302,17 +305,17 @@ async fn fetch(client: &Client, request: ScanRequest, mut source: ReadSource) ->
             let passed = lock_wait.bypassed_txns();
             Body::Scan(ScanRequest { range, passed, ..request.clone() })
         };
-        let (part, reply) = client.call_clipped(&range, request.reverse, source, deadline, body).await?;
+        let (part, reply) = client.call_first_region_of_range(&range, request.reverse, source, deadline, body).await?;
 
         let chunk = reply.chunk;
         let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
-            return Err(wrong_answer("scan"));
+            return Err(unexpected_response_error("scan"));
         };
 
         match response.error.take().map(KeyErrorClass::from) {
             None => {}
             Some(KeyErrorClass::Locked(lock)) => {
-                client.resolve_or_wait(&lock, &mut lock_wait, deadline).await?;
+                client.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?;
                 // A follower may still have the lock after it is resolved.
                 source = ReadSource::Leader;
                 continue;
@@ -325,14 +328,15 @@ async fn fetch(client: &Client, request: ScanRequest, mut source: ReadSource) ->
     }
 }
 
-/// Like [`fetch`], for plain rows from this node's replica.
-async fn fetch_speculatively(txn: &Txn, request: ScanRequest) -> Result<FetchedPage, Error> {
+/// Like [`fetch_page`], for plain rows from this node's replica.
+async fn fetch_page_speculatively(txn: &Txn, request: ScanRequest) -> Result<FetchedPage, Error> {
     let spans = [KeyRange::from(request.range.unwrap_or_default())];
     let options = SpanOptions { limit: request.limit as usize, reverse: request.reverse };
 
     let read_options = txn.point_read_options(Timestamp(request.read_ts));
-    let page = txn.client().read_spans(&spans, options, read_options).await?.pop().ok_or_else(misspeculation)?;
-    let scanned_range = page.scanned_range(&spans[0], options.reverse).ok_or_else(misspeculation)?;
+    let page =
+        txn.client().read_spans(&spans, options, read_options).await?.pop().ok_or_else(speculation_failed_error)?;
+    let scanned_range = page.scanned_range(&spans[0], options.reverse).ok_or_else(speculation_failed_error)?;
 
     let pair = |(key, value)| KeyValue { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) };
     let response = ScanResponse { pairs: page.rows.iter().map(pair).collect(), ..ScanResponse::default() };

@@ -16,7 +16,7 @@ use proto::{
     wire::{self, OwnWrites, ScanSpansRequest, SpanExtent, kv_request::Body, kv_response},
 };
 
-use super::{PointReadOptions, unexpected_key_error, wrong_answer};
+use super::{PointReadOptions, unexpected_key_error, unexpected_response_error};
 use crate::{
     Error, PackedRows,
     client::{
@@ -30,7 +30,7 @@ use crate::{
 /// Maximum number of spans in one request. Bounds how long a store works for one caller.
 const MAX_SPANS: usize = 1024;
 /// Approximate maximum bytes of the rows of one call, divided among the regions.
-const PAGE_BYTES: u64 = 1 << 20;
+const MAX_BYTES_PER_CALL: u64 = 1 << 20;
 
 /// The row limit and the direction of a scan of several key ranges (spans).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,10 +85,10 @@ impl Txn {
         let mut read_options = self.point_read_options(self.read_ts().await?);
         // Always ask the stores to include this transaction's uncommitted writes. Even if it has sent none yet, it may
         // do so while the request is in flight.
-        read_options.own =
-            (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
+        read_options.own_spilled_writes = (!self.is_historical())
+            .then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.visible_write_generation() });
 
-        let finished_batches = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batches);
+        let finished_batches = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batch_count);
         loop {
             let batches_before = finished_batches(&self.inner.state.lock());
             let mut pages = self.read_client().read_spans(spans, options, read_options).await?;
@@ -102,9 +102,9 @@ impl Txn {
                 continue;
             }
 
-            if !state.buffer.is_empty() || state.spill_state.is_some() || state.reads.is_some() {
+            if !state.buffer.is_empty() || state.spill_state.is_some() || state.tracked_reads.is_some() {
                 for (span, page) in spans.iter().zip(&mut pages) {
-                    self.complete_page(&mut state, span, options, page)?;
+                    self.merge_and_track_page(&mut state, span, options, page)?;
                 }
             }
             return Ok(pages);
@@ -130,7 +130,7 @@ impl Txn {
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also
     /// adds the covered range to the read set, for validation at commit.
-    pub(in crate::client) fn complete_page(
+    pub(in crate::client) fn merge_and_track_page(
         &self,
         state: &mut State,
         span: &KeyRange,
@@ -141,14 +141,19 @@ impl Txn {
 
         // A batch that is being spilled has left the buffer, but may not have reached the stores.
         if state.spill_state.as_ref().and_then(SpillState::batch_in_flight).is_some() {
-            merge_own_writes(page, span, options, state.own_writes_in(&covered, self.generation()).into_iter());
+            merge_own_writes(
+                page,
+                span,
+                options,
+                state.own_writes_in(&covered, self.visible_write_generation()).into_iter(),
+            );
         } else {
-            merge_own_writes(page, span, options, state.buffer.range(&covered, self.generation()));
+            merge_own_writes(page, span, options, state.buffer.range(&covered, self.visible_write_generation()));
         }
 
-        if let Some(reads) = &mut state.reads {
+        if let Some(reads) = &mut state.tracked_reads {
             // The merge may have cut the page short, so its range is computed again.
-            reads.add(&page.scanned_range(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
+            reads.add_range(&page.scanned_range(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
         }
         Ok(())
     }
@@ -191,7 +196,7 @@ fn merge_own_writes(
         };
 
         // The rows from this one on are left for the next page.
-        let is_full = row_count > 0 && (row_count == limit || buffer.len() as u64 >= 2 * PAGE_BYTES);
+        let is_full = row_count > 0 && (row_count == limit || buffer.len() as u64 >= 2 * MAX_BYTES_PER_CALL);
         if is_full {
             let bound = Bytes::copy_from_slice(if reverse { &last_key } else { key });
             page.rest = remaining_span(span, &bound, reverse);
@@ -215,14 +220,16 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<SpanPage>, Error>> {
         Box::pin(async move {
             match spans {
-                [span] if !span.is_empty() => self.read_region_spans(&[span], options, read_options, PAGE_BYTES).await,
-                _ => Box::pin(self.read_regions(spans, options, read_options)).await,
+                [span] if !span.is_empty() => {
+                    self.read_region_spans(&[span], options, read_options, MAX_BYTES_PER_CALL).await
+                }
+                _ => Box::pin(self.read_spans_by_region(spans, options, read_options)).await,
             }
         })
     }
 
     /// Reads the first rows of each span, with parallel requests to the regions in which the spans begin.
-    async fn read_regions(
+    async fn read_spans_by_region(
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
@@ -243,7 +250,7 @@ impl Client {
             last_route = Some(route);
         }
 
-        let max_bytes = PAGE_BYTES.div_ceil(groups.len().max(1) as u64);
+        let max_bytes = MAX_BYTES_PER_CALL.div_ceil(groups.len().max(1) as u64);
         let mut reads = Vec::new();
         for (_, spans) in groups.values() {
             reads.push(self.read_region_spans(spans, options, read_options, max_bytes));
@@ -262,7 +269,7 @@ impl Client {
 
     /// Returns the region in which the scan of `span` begins.
     async fn locate_span(&self, span: &KeyRange, reverse: bool, deadline: Deadline) -> Result<Route, Error> {
-        if reverse { self.locate_before(span, deadline).await } else { self.locate(&span.start, deadline).await }
+        if reverse { self.locate_range_end(span, deadline).await } else { self.locate(&span.start, deadline).await }
     }
 
     /// Reads spans that are expected to begin in one region. Uses several requests if the region has been split
@@ -290,7 +297,7 @@ impl Client {
                 limit: limit as u64,
                 max_bytes,
                 reverse,
-                own: read_options.own,
+                own: read_options.own_spilled_writes,
                 passed: lock_wait.bypassed_txns(),
             });
 
@@ -301,7 +308,7 @@ impl Client {
             let Some(reply) = reply else { continue };
             let mut response = match reply.response.body {
                 Some(kv_response::Body::ScanSpans(response)) if response.pages.len() <= span_count => response,
-                _ => return Err(wrong_answer("span scan")),
+                _ => return Err(unexpected_response_error("span scan")),
             };
             max_bytes = max_bytes.saturating_sub(response.rows.len() as u64);
 
@@ -309,10 +316,10 @@ impl Client {
             let region_bound = if reverse { &route.region.range.start } else { &route.region.range.end };
             for (span, SpanExtent { bytes, more, resume_key }) in unread_spans.iter().zip(response.pages) {
                 if bytes > response.rows.len() as u64 {
-                    return Err(wrong_answer("span scan"));
+                    return Err(unexpected_response_error("span scan"));
                 }
                 let rows = PackedRows::parse(response.rows.split_to(bytes as usize))
-                    .ok_or_else(|| wrong_answer("span scan"))?;
+                    .ok_or_else(|| unexpected_response_error("span scan"))?;
                 let bound = if more { &resume_key } else { region_bound };
                 pages.push(SpanPage { rows, rest: remaining_span(span, bound, reverse) });
             }
@@ -320,7 +327,7 @@ impl Client {
             // An error concerns the first span without a page. The pages before it are valid.
             match response.error.map(KeyErrorClass::from) {
                 None => {}
-                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }

@@ -25,7 +25,7 @@ impl SubstituteSnapshot {
     /// transaction's own snapshot and `ts`. Reads return their newer values, but locking one of them reports a
     /// concurrent change.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
-        Arc::new(SubstituteSnapshot { ts, newer_keys, _ts_guard: client.inner.active_timestamps.begin(ts) })
+        Arc::new(SubstituteSnapshot { ts, newer_keys, _ts_guard: client.inner.active_timestamps.register(ts) })
     }
 
     /// Returns the keys that were changed between the transaction's own snapshot and this one.
@@ -48,6 +48,10 @@ impl Txn {
     #[must_use]
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
         self.inner.has_renewed_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
-        Txn { snapshot: LazyReadTs::at(substitute.ts), substitute: Some(Arc::clone(substitute)), ..self.clone() }
+        Txn {
+            snapshot: LazyReadTs::at(substitute.ts),
+            substitute_snapshot: Some(Arc::clone(substitute)),
+            ..self.clone()
+        }
     }
 }

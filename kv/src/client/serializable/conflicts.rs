@@ -56,25 +56,27 @@ pub(in crate::client) struct ReadSet {
 }
 
 /// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `commit_ts`, but comes
-/// earlier in the serial order: just before `first_change` (`reorder.rs`).
+/// earlier in the serial order: just before `first_missed_change_ts` (`reorder.rs`).
 struct ReorderNotice {
-    first_change: Timestamp,
+    first_missed_change_ts: Timestamp,
     commit_ts: Timestamp,
-    writes: SpanList,
+    written_spans: SpanList,
 }
 
 impl ReorderNotice {
     /// Returns whether a read at `snapshot` ought to see these writes, but cannot. That happens if the writer comes
     /// before `snapshot` in the serial order, yet commits after `snapshot`.
     fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
-        (self.first_change..self.commit_ts).contains(&snapshot)
+        (self.first_missed_change_ts..self.commit_ts).contains(&snapshot)
     }
 
     fn conflicts_with(&self, reads: &ReadSet) -> bool {
         match reads.phase {
-            Phase::Reading => self.is_hidden_from(reads.snapshot) && self.writes.overlaps_any(reads.spans.iter()),
+            Phase::Reading => {
+                self.is_hidden_from(reads.snapshot) && self.written_spans.overlaps_any(reads.spans.iter())
+            }
             Phase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
-            Phase::Committing => self.writes.overlaps_any(reads.spans.iter()),
+            Phase::Committing => self.written_spans.overlaps_any(reads.spans.iter()),
         }
     }
 }
@@ -82,25 +84,25 @@ impl ReorderNotice {
 #[derive(Default)]
 struct State {
     /// The reads of open transactions, by start timestamp.
-    open_reads: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
+    open_txn_reads: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
     /// The reads of committed transactions, by position in the serial order and start timestamp.
     committed_reads: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_read_bytes: usize,
     /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
-    low_water_mark: Timestamp,
+    max_forgotten_read_ts: Timestamp,
     /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
     /// of earlier reads. Until PD's time is known, any of those reads must be assumed to be recent.
     has_lost_reads_in_restart: bool,
-    /// How many stores are known to have been removed from the cluster. When this grows, `low_water_mark` is raised,
-    /// because the reads that their nodes had tracked are lost.
-    removed_stores: usize,
+    /// How many stores are known to have been removed from the cluster. When this grows, `max_forgotten_read_ts` is
+    /// raised, because the reads that their nodes had tracked are lost.
+    removed_store_count: usize,
     /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
     /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
     /// `None` if the task is not running.
     untimestamped_reads: Option<[ReadSpans; 2]>,
     /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
     /// commit timestamp and start timestamp.
-    notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
+    reorder_notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
     /// The highest commit timestamp among the `ReorderNotice`s that were evicted to save memory. A read at an older
     /// snapshot could conflict with one of them unnoticed.
@@ -108,12 +110,12 @@ struct State {
 }
 
 impl State {
-    fn knows_reads_from(&self, position: Timestamp) -> bool {
-        !self.has_lost_reads_in_restart && position > self.low_water_mark
+    fn has_all_reads_since(&self, position: Timestamp) -> bool {
+        !self.has_lost_reads_in_restart && position > self.max_forgotten_read_ts
     }
 
     fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
-        self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
+        self.reorder_notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
     /// Remembers the reads of a committed transaction, whose place in the serial order is `position`.
@@ -129,25 +131,28 @@ impl State {
             && let Some(((position, _), spans)) = self.committed_reads.pop_first()
         {
             self.committed_read_bytes -= spans.memory_bytes();
-            self.low_water_mark = self.low_water_mark.max(position);
+            self.max_forgotten_read_ts = self.max_forgotten_read_ts.max(position);
         }
     }
 
     /// Returns whether a transaction other than `writer` has read keys of `notice`, and may have to see its writes.
     fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
-        let mut committed = self.committed_reads.range((notice.first_change, Timestamp::ZERO)..);
-        self.open_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
-            || self.untimestamped_reads.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
-            || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
+        let mut committed = self.committed_reads.range((notice.first_missed_change_ts, Timestamp::ZERO)..);
+        self.open_txn_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
+            || self.untimestamped_reads.iter().flatten().any(|spans| notice.written_spans.overlaps_any(spans.iter()))
+            || committed.any(|(_, spans)| notice.written_spans.overlaps_any(spans.iter()))
     }
 
     /// Makes room for `bytes` more bytes of announced writes (`ReorderNotice`). Evicts the oldest announcements that no
     /// open transaction needs. Returns `false` if that does not free enough.
     fn make_room_for_notice(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
-            let is_needed =
-                |notice: &ReorderNotice| self.open_reads.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
-            let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
+            let is_needed = |notice: &ReorderNotice| {
+                self.open_txn_reads.values().any(|set| notice.is_hidden_from(set.lock().snapshot))
+            };
+            let Some((&key, _)) = self.reorder_notices.iter().find(|(_, notice)| !is_needed(notice)) else {
+                return false;
+            };
             self.max_evicted_notice_ts = self.max_evicted_notice_ts.max(key.0);
             self.remove_notice(key);
         }
@@ -155,7 +160,7 @@ impl State {
     }
 
     fn remove_notice(&mut self, key: (Timestamp, Timestamp)) {
-        self.notice_bytes -= self.notices.remove(&key).map_or(0, |notice| notice.writes.memory_bytes());
+        self.notice_bytes -= self.reorder_notices.remove(&key).map_or(0, |notice| notice.written_spans.memory_bytes());
     }
 }
 
@@ -182,12 +187,15 @@ impl ConflictTracker {
         for span in request.writes {
             writes.add(&span.into());
         }
-        let notice =
-            ReorderNotice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
+        let notice = ReorderNotice {
+            first_missed_change_ts: Timestamp(request.first_change_ts),
+            commit_ts,
+            written_spans: writes.to_span_list(),
+        };
 
         let mut state = self.state.lock();
-        if notice.writes.is_empty() {
-            let later_keys = state.notices.range((writer, writer)..).map(|(key, _)| *key);
+        if notice.written_spans.is_empty() {
+            let later_keys = state.reorder_notices.range((writer, writer)..).map(|(key, _)| *key);
             for key in Vec::from_iter(later_keys.filter(|(_, start_ts)| *start_ts == writer)) {
                 state.remove_notice(key);
             }
@@ -196,14 +204,14 @@ impl ConflictTracker {
 
         // Raised before the check, so that a read that the check misses waits for the mutex and then sees the notice.
         self.max_notice_commit_ts.fetch_max(commit_ts.0, Ordering::SeqCst);
-        let is_accepted = state.knows_reads_from(notice.first_change)
+        let is_accepted = state.has_all_reads_since(notice.first_missed_change_ts)
             && !state.has_conflict(writer, &notice)
-            && state.make_room_for_notice(notice.writes.memory_bytes());
+            && state.make_room_for_notice(notice.written_spans.memory_bytes());
 
         if is_accepted {
             state.remove_notice((commit_ts, writer));
-            state.notice_bytes += notice.writes.memory_bytes();
-            state.notices.insert((commit_ts, writer), notice);
+            state.notice_bytes += notice.written_spans.memory_bytes();
+            state.reorder_notices.insert((commit_ts, writer), notice);
         }
         is_accepted
     }
@@ -220,7 +228,7 @@ impl ConflictTracker {
         let mut set = reads.lock();
         set.snapshot = snapshot;
         set.phase = Phase::Reading;
-        state.open_reads.insert(start_ts, Arc::clone(reads));
+        state.open_txn_reads.insert(start_ts, Arc::clone(reads));
         snapshot >= state.max_evicted_notice_ts
     }
 
@@ -228,35 +236,35 @@ impl ConflictTracker {
     /// `committed`, so that they are remembered. Repeated calls have no effect.
     pub(in crate::client) fn unregister_txn(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
-        let was_open = state.open_reads.remove(&start_ts).is_some();
+        let was_open = state.open_txn_reads.remove(&start_ts).is_some();
         if was_open && let Some((position, spans)) = committed {
             state.add_committed_reads(position, start_ts, spans);
         }
     }
 
-    fn has_notice_above(&self, snapshot: Timestamp) -> bool {
+    fn has_reorder_notice_above(&self, snapshot: Timestamp) -> bool {
         self.max_notice_commit_ts.load(Ordering::SeqCst) > snapshot.0
     }
 
     /// Returns whether a read of `range` at `snapshot` would violate serializability. That is so if another transaction
     /// wrote in `range`, and is serialized before the snapshot but commits after it.
-    pub(in crate::client) fn has_hidden_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
+    pub(in crate::client) fn misses_reordered_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
         let hides = |notice: &ReorderNotice| {
-            notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end)
+            notice.is_hidden_from(snapshot) && notice.written_spans.overlaps(&range.start, &range.end)
         };
-        self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
+        self.has_reorder_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
     }
 
     /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
     /// transaction takes a place in the serial order that is earlier than its commit timestamp (`reorder.rs`).
-    pub(in crate::client) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
-        if !self.has_notice_above(snapshot) {
+    pub(in crate::client) fn may_miss_reordered_writes(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
+        if !self.has_reorder_notice_above(snapshot) {
             return false;
         }
 
         let state = self.state.lock();
         snapshot < state.max_evicted_notice_ts
-            || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
+            || state.notices_above(snapshot).any(|notice| notice.written_spans.overlaps_any(spans.iter()))
     }
 
     /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
@@ -286,13 +294,13 @@ impl ConflictTracker {
         let mut state = self.state.lock();
         if let Some([awaiting, _]) = &mut state.untimestamped_reads {
             let spans = std::mem::take(awaiting);
-            state.add_committed_reads(position, position, spans.to_list());
+            state.add_committed_reads(position, position, spans.to_span_list());
         }
     }
 
     /// Returns whether no serializable read at or after the timestamp `position` has been forgotten.
-    pub(in crate::client) fn knows_reads_from(&self, position: Timestamp) -> bool {
-        self.state.lock().knows_reads_from(position)
+    pub(in crate::client) fn has_all_reads_since(&self, position: Timestamp) -> bool {
+        self.state.lock().has_all_reads_since(position)
     }
 
     /// Records that the serializable reads of another node are unknown, because it was removed or does not answer. That
@@ -300,7 +308,7 @@ impl ConflictTracker {
     /// to before that time.
     pub(in crate::client) fn mark_reads_unknown(&self, issued: Timestamp) {
         let mut state = self.state.lock();
-        state.low_water_mark = state.low_water_mark.max(max_commit_ts(issued));
+        state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(max_commit_ts(issued));
     }
 
     /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
@@ -313,21 +321,21 @@ impl ConflictTracker {
     pub(in crate::client) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_lost_reads_in_restart) {
-            state.low_water_mark = state.low_water_mark.max(max_commit_ts(ts));
+            state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(max_commit_ts(ts));
         }
     }
 
     /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
     /// [`Self::note_removed_stores`].
     pub(in crate::client) fn knows_removed_stores(&self, stores: usize) -> bool {
-        self.state.lock().removed_stores >= stores
+        self.state.lock().removed_store_count >= stores
     }
 
     /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
     /// serializable reads of their nodes count as unknown (see `mark_reads_unknown`).
     pub(in crate::client) fn note_removed_stores(&self, stores: usize, issued: Timestamp) {
         self.mark_reads_unknown(issued);
-        self.state.lock().removed_stores = stores;
+        self.state.lock().removed_store_count = stores;
     }
 }
 
@@ -346,7 +354,7 @@ mod tests {
         spans.add_key(&[b'a'; 50_000]);
         for ts in (10..200).map(Timestamp) {
             tracker.register_txn(ts, &Arc::default(), ts);
-            tracker.unregister_txn(ts, Some((ts, spans.to_list())));
+            tracker.unregister_txn(ts, Some((ts, spans.to_span_list())));
         }
         assert_eq!(
             (tracker.handle_reorder_request(notice(20, 300)), tracker.handle_reorder_request(notice(190, 300))),
@@ -373,11 +381,11 @@ mod tests {
         tracker.register_txn(reader, &Arc::default(), reader);
 
         assert!((10..20_000).all(|ts| tracker.handle_reorder_request(notice(ts, ts + 1))));
-        assert!(tracker.has_hidden_write(reader, &all));
-        assert!(tracker.may_miss_reordered(Timestamp(5), &ReadSpans::default()));
+        assert!(tracker.misses_reordered_write(reader, &all));
+        assert!(tracker.may_miss_reordered_writes(Timestamp(5), &ReadSpans::default()));
         assert!(!tracker.register_txn(Timestamp(11), &Arc::default(), Timestamp(11)));
 
         tracker.handle_reorder_request(ReorderRequest { start_ts: 1, ..Default::default() });
-        assert!(!tracker.has_hidden_write(reader, &all));
+        assert!(!tracker.misses_reordered_write(reader, &all));
     }
 }

@@ -41,7 +41,7 @@ impl ReadSpans {
     }
 
     /// Returns a compact copy, which does not keep the buffers of scan results alive.
-    pub(crate) fn to_list(&self) -> SpanList {
+    pub(crate) fn to_span_list(&self) -> SpanList {
         let mut boundary_keys = Vec::with_capacity(self.bytes);
         let mut offsets = Vec::with_capacity(self.spans.len());
         for (start, end) in self.iter() {
@@ -92,7 +92,7 @@ impl ReadSpans {
 
     /// Removes `key` from the read set, when the transaction writes it: the prewrite then checks it for changes anyway.
     /// Does nothing if the removal would split a span in two.
-    pub(crate) fn forget(&mut self, key: &Bytes) {
+    pub(crate) fn remove_key(&mut self, key: &Bytes) {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
         let start = start.clone();
         let end = end.clone();
@@ -250,7 +250,7 @@ mod tests {
         }
         reads.add(&KeyRange::new("k", "n"));
         for key in ["b", "f", "l", "m", "x", "y"] {
-            reads.forget(&Bytes::from_static(key.as_bytes()));
+            reads.remove_key(&Bytes::from_static(key.as_bytes()));
         }
         assert_eq!(shown(&mut reads), "a-d k-m");
         assert_eq!(reads.bytes, 0);
@@ -270,7 +270,7 @@ mod tests {
                 reads.add(&KeyRange::new(vec![start], vec![start + len]));
                 covered[start as usize..(start + len) as usize].fill(true);
             }
-            let list = reads.to_list();
+            let list = reads.to_span_list();
             let spans = reads.take();
             for (byte, covered) in (0..=255u8).zip(covered) {
                 prop_assert_eq!(list.overlaps(&[byte], &prefix_end(&[byte])), covered);

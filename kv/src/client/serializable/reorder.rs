@@ -60,10 +60,12 @@ impl Client {
         validation: ValidationParams,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
+        let Some((first_change, key)) = self.earliest_change_in_spans(spans, validation, deadline).await? else {
+            return Ok(());
+        };
 
         // The written keys and the reads of constraint checks must be unchanged from the new position on (rule 1).
-        let mut writes = tracked.spilled_writes.clone();
+        let mut writes = tracked.spilled_write_spans.clone();
         for mutation in mutations {
             writes.add_key(&mutation.key);
         }
@@ -81,7 +83,9 @@ impl Client {
             commit_ts: validation.commit_ts.0,
             writes: writes.take().iter().map(Into::into).collect(),
         };
-        if self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
+        if self.inner.conflict_tracker.has_all_reads_since(first_change)
+            && self.broadcast_reorder_notice(members, notice).await
+        {
             Ok(())
         } else {
             Err(Error::ReadConflict { key })
@@ -93,8 +97,8 @@ impl Client {
     async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
-        if !self.inner.conflicts.knows_removed_stores(removed.len()) {
-            self.inner.conflicts.note_removed_stores(removed.len(), self.timestamp().await?);
+        if !self.inner.conflict_tracker.knows_removed_stores(removed.len()) {
+            self.inner.conflict_tracker.note_removed_stores(removed.len(), self.timestamp().await?);
         }
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
@@ -102,7 +106,7 @@ impl Client {
     /// Sends a transaction's writes to all `members`, and asks to place it earlier in the serial order than its commit
     /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
     /// would make readers fail needlessly.
-    async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
+    async fn broadcast_reorder_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let member_count = members.len();
         let start_ts = notice.start_ts;
         let commit_ts = Timestamp(notice.commit_ts);
@@ -110,7 +114,7 @@ impl Client {
         if answers.len() < member_count {
             // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
             // same node.
-            self.inner.conflicts.mark_reads_unknown(commit_ts);
+            self.inner.conflict_tracker.mark_reads_unknown(commit_ts);
         }
 
         let accepts =

@@ -27,12 +27,12 @@ const TIMESTAMP_FETCH_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
-    set: Arc<Mutex<ReadSet>>,
+    read_set: Arc<Mutex<ReadSet>>,
     /// The key ranges that constraint checks have read. These checks use a newer snapshot than the transaction's own,
     /// and rely on row locks to keep the rows unchanged until the commit.
     pub(in crate::client) constraint_reads: ReadSpans,
     /// The key ranges of the writes that the transaction sent to the stores before its commit. Filled in at commit.
-    pub(in crate::client) spilled_writes: ReadSpans,
+    pub(in crate::client) spilled_write_spans: ReadSpans,
     /// Whether the transaction may still commit if its reads have changed, by taking an earlier place in the serial
     /// order (`reorder.rs`).
     pub(in crate::client) may_reorder: bool,
@@ -45,9 +45,9 @@ impl TrackedReads {
         let reads = Box::new(TrackedReads {
             client,
             start_ts,
-            set: Arc::default(),
+            read_set: Arc::default(),
             constraint_reads: ReadSpans::default(),
-            spilled_writes: ReadSpans::default(),
+            spilled_write_spans: ReadSpans::default(),
             may_reorder: true,
         });
         reads.set_snapshot(start_ts).then_some(reads)
@@ -56,7 +56,7 @@ impl TrackedReads {
     /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the conflict tracker has
     /// already evicted writes that are concurrent with `snapshot`. The caller must then take a newer one.
     pub(in crate::client) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
-        self.client.inner.conflicts.register_txn(self.start_ts, &self.set, snapshot)
+        self.client.inner.conflict_tracker.register_txn(self.start_ts, &self.read_set, snapshot)
     }
 
     /// Adds a read of `range` at `read_ts` to the read set. `read_ts` is `None` for a new snapshot whose timestamp is
@@ -64,8 +64,8 @@ impl TrackedReads {
     ///
     /// Fails with [`Error::ReadConflict`] if the read would miss a write of a transaction that precedes this one in the
     /// serial order.
-    pub(in crate::client) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
-        let mut set = self.set.lock();
+    pub(in crate::client) fn add_range(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
+        let mut set = self.read_set.lock();
         let snapshot = set.snapshot;
         // Only constraint checks read at a later snapshot.
         if read_ts.is_none_or(|ts| ts > snapshot) {
@@ -77,7 +77,7 @@ impl TrackedReads {
         // other.
         set.spans.add(range);
         drop(set);
-        if self.client.inner.conflicts.has_hidden_write(snapshot, range)
+        if self.client.inner.conflict_tracker.misses_reordered_write(snapshot, range)
             && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
             return Err(Error::ReadConflict { key: range.start.clone() });
@@ -85,42 +85,43 @@ impl TrackedReads {
         Ok(())
     }
 
-    /// Adds a read of `key` to the read set; see `add`.
+    /// Adds a read of `key` to the read set; see `add_range`.
     pub(in crate::client) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
-        self.add(&prefix_range(key), read_ts)
+        self.add_range(&prefix_range(key), read_ts)
     }
 
     /// Adds rows that were read under row locks to the read set. Call it before the locks are released.
-    pub(in crate::client) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
-        let mut set = self.set.lock();
+    pub(in crate::client) fn add_locked_rows<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
+        let mut set = self.read_set.lock();
         for key in keys {
             set.spans.add_key(key);
         }
     }
 
-    /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See [`ReadSpans::forget`].
-    pub(in crate::client) fn forget(&self, key: &Bytes) {
-        self.set.lock().spans.forget(key);
+    /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See
+    /// [`ReadSpans::remove_key`].
+    pub(in crate::client) fn remove_key(&self, key: &Bytes) {
+        self.read_set.lock().spans.remove_key(key);
     }
 
     /// Returns whether the transaction has read `key` at its own snapshot, alone or as part of a range.
     pub(in crate::client) fn contains(&self, key: &Bytes) -> bool {
-        self.set.lock().spans.contains(key)
+        self.read_set.lock().spans.contains(key)
     }
 
     /// Records that the transaction starts to commit its writes. Returns the key ranges it has read, for validation.
     pub(in crate::client) fn begin_commit(&mut self) -> ReadSpans {
-        let mut set = self.set.lock();
+        let mut set = self.read_set.lock();
         let spans = set.spans.clone();
         let snapshot = set.snapshot;
         set.phase = Phase::Committing;
         set.spans.add_all(&self.constraint_reads);
-        set.spans.add_all(&self.spilled_writes);
+        set.spans.add_all(&self.spilled_write_spans);
         drop(set);
 
         // A transaction that may have missed the writes of a reordered one must not itself move earlier in the serial
         // order.
-        self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
+        self.may_reorder &= !self.client.inner.conflict_tracker.may_miss_reordered_writes(snapshot, &spans);
         spans
     }
 
@@ -128,8 +129,8 @@ impl TrackedReads {
     /// bound on it. `None` means that the transaction will never commit.
     pub(in crate::client) fn unregister(&self, position: Option<Timestamp>) {
         let position = position.filter(|_| !self.client.has_planted_bug(Planted::ForgetCommittedReads));
-        let committed = position.map(|position| (position, self.set.lock().spans.to_list()));
-        self.client.inner.conflicts.unregister_txn(self.start_ts, committed);
+        let committed = position.map(|position| (position, self.read_set.lock().spans.to_span_list()));
+        self.client.inner.conflict_tracker.unregister_txn(self.start_ts, committed);
     }
 }
 
@@ -137,8 +138,8 @@ impl Drop for TrackedReads {
     fn drop(&mut self) {
         // If the conflict tracker still holds a reference, `unregister` was not called. Assume that the transaction has
         // committed.
-        if Arc::strong_count(&self.set) > 1 {
-            let ReadSet { snapshot, phase, .. } = *self.set.lock();
+        if Arc::strong_count(&self.read_set) > 1 {
+            let ReadSet { snapshot, phase, .. } = *self.read_set.lock();
             // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
             let position = if phase == Phase::Committing {
                 let last_timestamp = self.client.inner.recent_ts.lock().0;
@@ -156,7 +157,7 @@ impl Txn {
     /// [`Error::ReadConflict`], like a real read.
     pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
-        let Some(reads) = &mut state.reads else { return Ok(()) };
+        let Some(reads) = &mut state.tracked_reads else { return Ok(()) };
         keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
     }
 
@@ -164,7 +165,7 @@ impl Txn {
     /// fails if any of its reads has changed. Use this for writes that affect readers of other keys, such as a schema
     /// change.
     pub fn keep_commit_order(&self) {
-        if let Some(reads) = &mut self.inner.state.lock().reads {
+        if let Some(reads) = &mut self.inner.state.lock().tracked_reads {
             reads.may_reorder = false;
         }
     }
@@ -174,9 +175,9 @@ impl Txn {
     /// writer has already been allowed to commit.
     pub fn make_snapshot_safe(&self) -> bool {
         let state = self.inner.state.lock();
-        let Some(reads) = &state.reads else { return true };
-        reads.set.lock().phase = Phase::SafeSnapshot;
-        !self.client().inner.conflicts.has_hidden_write(self.first_snapshot(), &KeyRange::default())
+        let Some(reads) = &state.tracked_reads else { return true };
+        reads.read_set.lock().phase = Phase::SafeSnapshot;
+        !self.client().inner.conflict_tracker.misses_reordered_write(self.first_snapshot(), &KeyRange::default())
     }
 }
 
@@ -184,16 +185,16 @@ impl Client {
     /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
     /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
-        if !self.inner.conflicts.add_untimestamped_read(key) {
+        if !self.inner.conflict_tracker.add_untimestamped_read(key) {
             return;
         }
 
         let client = self.clone();
         let task = async move {
             // Reads are set aside before PD is asked, so that their timestamp is later than all of them.
-            while client.inner.conflicts.stage_untimestamped_reads() {
+            while client.inner.conflict_tracker.stage_untimestamped_reads() {
                 if let Ok(position) = client.timestamp().await {
-                    client.inner.conflicts.timestamp_staged_reads(position);
+                    client.inner.conflict_tracker.timestamp_staged_reads(position);
                 }
                 client.inner.clock.sleep(TIMESTAMP_FETCH_INTERVAL).await;
             }

@@ -13,7 +13,7 @@ use crate::{
         Client,
         backoff::Backoff,
         locks::resolver::LockResolveState,
-        read::{unexpected_key_error, wrong_answer},
+        read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
     },
     error::KeyErrorClass,
@@ -40,7 +40,7 @@ pub(crate) struct ValidationParams {
     /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
     pub(crate) holds_locks: bool,
     /// Whether the transaction commits at `commit_ts`, so that it can precede prepared writers of what it has read.
-    pub(crate) may_push_prepared: bool,
+    pub(crate) may_push_prepared_txns: bool,
 }
 
 impl Client {
@@ -65,7 +65,7 @@ impl Client {
 
     /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot, or `None` if nothing
     /// has changed. Fails with [`Error::ReadConflict`] if another transaction's lock blocks the search for too long.
-    pub(in crate::client) async fn first_change(
+    pub(in crate::client) async fn earliest_change_in_spans(
         &self,
         spans: &[KeyRange],
         validation: ValidationParams,
@@ -125,9 +125,9 @@ impl Client {
             };
 
             let attempt = self.send_once(&route, Body::Validate(request), backoff.attempt_timeout(), deadline).await;
-            let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {
-                return Err(wrong_answer("validation"));
+                return Err(unexpected_response_error("validation"));
             };
 
             // From here on, only an earlier change matters.
@@ -153,8 +153,8 @@ impl Client {
                 Some(KeyErrorClass::Locked(lock)) => {
                     // A prepared transaction may hold its lock for long. It is forced to commit later than this one,
                     // and ignored.
-                    if validation.may_push_prepared
-                        && self.push_if_prepared(&lock, validation.commit_ts, deadline).await?
+                    if validation.may_push_prepared_txns
+                        && self.push_commit_if_prepared(&lock, validation.commit_ts, deadline).await?
                     {
                         bypassed_txns.push(lock.start_ts);
                         continue;
@@ -168,7 +168,7 @@ impl Client {
                     if validation.holds_locks && wait_count > max_waits {
                         return Err(Error::ReadConflict { key: lock.key });
                     }
-                    self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?;
+                    self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?;
                 }
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }

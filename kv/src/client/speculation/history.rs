@@ -17,20 +17,20 @@ const MAX_REMEMBERED_COMMITS: usize = 32;
 pub(crate) struct SpeculationHistory {
     statement_penalties: [u8; STATEMENT_HASH_SLOTS],
     /// The start timestamps of committed transactions whose locks this node's replicas may still have.
-    commits: VecDeque<u64>,
+    recent_committed_txns: VecDeque<u64>,
     /// The highest commit timestamp of those transactions.
     pub(super) max_commit_ts: Timestamp,
     /// The commit indexes that leaders have sent to this node's replicas after its writes, newest first.
-    pushed_indexes: VecDeque<(RegionId, LogIndex)>,
+    leader_commit_indexes: VecDeque<(RegionId, LogIndex)>,
 }
 
 impl Default for SpeculationHistory {
     fn default() -> Self {
         SpeculationHistory {
             statement_penalties: [0; STATEMENT_HASH_SLOTS],
-            commits: VecDeque::new(),
+            recent_committed_txns: VecDeque::new(),
             max_commit_ts: Timestamp::ZERO,
-            pushed_indexes: VecDeque::new(),
+            leader_commit_indexes: VecDeque::new(),
         }
     }
 }
@@ -54,21 +54,21 @@ impl SpeculationHistory {
 
     pub(crate) fn record_commit(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
         self.max_commit_ts = self.max_commit_ts.max(commit_ts);
-        self.commits.truncate(MAX_REMEMBERED_COMMITS - 1);
-        self.commits.push_front(start_ts.0);
+        self.recent_committed_txns.truncate(MAX_REMEMBERED_COMMITS - 1);
+        self.recent_committed_txns.push_front(start_ts.0);
     }
 
-    pub(crate) fn record_pushed_index(&mut self, region: RegionId, index: LogIndex) {
-        self.pushed_indexes.truncate(MAX_REMEMBERED_COMMITS - 1);
-        self.pushed_indexes.push_front((region, index));
+    pub(crate) fn record_leader_commit_index(&mut self, region: RegionId, index: LogIndex) {
+        self.leader_commit_indexes.truncate(MAX_REMEMBERED_COMMITS - 1);
+        self.leader_commit_indexes.push_front((region, index));
     }
 
-    pub(super) fn commits(&self) -> Vec<u64> {
-        self.commits.iter().copied().collect()
+    pub(super) fn recent_committed_txns(&self) -> Vec<u64> {
+        self.recent_committed_txns.iter().copied().collect()
     }
 
-    pub(super) fn pushed_index(&self, region: RegionId) -> Option<LogIndex> {
-        self.pushed_indexes.iter().find(|(id, _)| *id == region).map(|(_, index)| *index)
+    pub(super) fn leader_commit_index(&self, region: RegionId) -> Option<LogIndex> {
+        self.leader_commit_indexes.iter().find(|(id, _)| *id == region).map(|(_, index)| *index)
     }
 }
 

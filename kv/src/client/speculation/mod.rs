@@ -40,12 +40,12 @@ use crate::{Error, Reply, codec};
 /// The snapshot of a speculating handle: the newest version of each key.
 pub(super) const NEWEST_TS: Timestamp = Timestamp::MAX;
 /// The most row locks, and the most keys or spans read, of a statement that still counts as short.
-const MAX_KEYS: usize = 512;
+const MAX_SPECULATED_KEYS: usize = 512;
 /// The most bytes that a speculation reads.
 const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The error that ends a speculation. The statement runs again, so no client sees it.
-pub(super) fn misspeculation() -> Error {
+pub(super) fn speculation_failed_error() -> Error {
     Error::Conflict { key: Bytes::new() }
 }
 
@@ -54,30 +54,30 @@ pub(super) struct DeferredLock {
     pub(super) key: Bytes,
     pub(super) mode: RowLockMode,
     /// See [`RowLock::absent`].
-    absent: bool,
+    locks_absent_key: bool,
     /// Whether the key has a committed row, if the statement has assumed that without reading it.
-    assumed_row: Option<bool>,
+    assumed_row_exists: Option<bool>,
 }
 
 /// The spans that were read in one region, and the replica's state before the first read.
 struct ReplicaReads {
     route: Route,
-    replica: FollowerProgress,
+    follower_progress: FollowerProgress,
     spans: Vec<wire::KeyRange>,
 }
 
 /// What the running statement has read, and what it has to lock.
 #[derive(Default)]
 pub(crate) struct SpeculationLog {
-    reads: BTreeMap<RegionId, ReplicaReads>,
+    reads_by_region: BTreeMap<RegionId, ReplicaReads>,
     read_bytes: usize,
     /// The locks, in the order of their requests.
-    pub(super) locks: Vec<DeferredLock>,
-    label: Bytes,
+    pub(super) deferred_locks: Vec<DeferredLock>,
+    statement_text: Bytes,
     /// Whether the statement has asked for a fresh snapshot after a lock.
     pub(super) has_snapshot_after_lock: bool,
     /// Whether it has read since then.
-    reads_follow_locks: bool,
+    has_read_after_lock: bool,
     /// Set by any failure, because a caller might ignore the error.
     has_failed: bool,
 }
@@ -85,9 +85,9 @@ pub(crate) struct SpeculationLog {
 impl State {
     /// Ends a running speculation with an error, before an operation that it cannot defer.
     pub(super) fn forbid_speculation(&mut self) -> Result<(), Error> {
-        let Some(log) = &mut self.speculation else { return Ok(()) };
+        let Some(log) = &mut self.speculation_log else { return Ok(()) };
         log.has_failed = true;
-        Err(misspeculation())
+        Err(speculation_failed_error())
     }
 }
 
@@ -95,7 +95,7 @@ impl State {
 /// the caller must call [`Speculation::undo`] or abort the transaction.
 pub struct Speculation {
     txn: Txn,
-    statement: u64,
+    statement_hash: u64,
     savepoint: Savepoint,
 }
 
@@ -105,13 +105,13 @@ impl Speculation {
 
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
-        self.txn.inner.state.lock().speculation = None;
+        self.txn.inner.state.lock().speculation_log = None;
         let is_valid = false;
-        self.txn.client().speculation_history().record_outcome(self.statement, is_valid);
+        self.txn.client().speculation_history().record_outcome(self.statement_hash, is_valid);
         self.txn.roll_back_to(&self.savepoint).await?;
 
         // A guard without a lock or a write would fail the commit.
-        let State { guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
+        let State { lock_verified_keys: guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
         guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Speculation {
 
 impl Drop for Speculation {
     fn drop(&mut self) {
-        self.txn.inner.state.lock().speculation = None;
+        self.txn.inner.state.lock().speculation_log = None;
     }
 }
 
@@ -127,7 +127,7 @@ impl super::Client {
     /// Returns whether a statement should speculate on this run. `statement` is a hash by which its failures are
     /// remembered, and `key` lies in its table.
     pub fn should_speculate(&self, statement: u64, key: &[u8]) -> bool {
-        let route = self.inner.regions.read().locate(key);
+        let route = self.inner.region_map.read().locate(key);
         let store = self.inner.rpc.local_store();
         // A speculation reads this node's replicas, so it cannot succeed in a region that has none here.
         route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
@@ -141,11 +141,15 @@ impl Txn {
     pub fn speculate(&self, statement: u64) -> Option<Speculation> {
         let savepoint = self.savepoint();
         let mut state = self.state().ok()?;
-        if self.is_historical() || state.spill_state.is_some() || state.has_bulk_loaded || state.speculation.is_some() {
+        if self.is_historical()
+            || state.spill_state.is_some()
+            || state.has_bulk_loaded
+            || state.speculation_log.is_some()
+        {
             return None;
         }
-        state.speculation = Some(Box::default());
-        Some(Speculation { txn: self.clone(), statement, savepoint })
+        state.speculation_log = Some(Box::default());
+        Some(Speculation { txn: self.clone(), statement_hash: statement, savepoint })
     }
 
     /// Fails if a statement of the transaction is speculating, and ends that run. For an action that cannot be undone.
@@ -161,10 +165,10 @@ impl Txn {
     /// Runs `change` on the log. If it returns `None`, the speculation fails.
     fn update_speculation_log<T>(&self, change: impl FnOnce(&mut SpeculationLog) -> Option<T>) -> Result<T, Error> {
         let mut state = self.state()?;
-        let log = state.speculation.as_mut().filter(|log| !log.has_failed).ok_or_else(misspeculation)?;
+        let log = state.speculation_log.as_mut().filter(|log| !log.has_failed).ok_or_else(speculation_failed_error)?;
         let result = change(log);
         log.has_failed = result.is_none();
-        result.ok_or_else(misspeculation)
+        result.ok_or_else(speculation_failed_error)
     }
 
     /// Defers the locks of `keys` on a speculating handle. With `assumed_row`, the speculation is valid only if each
@@ -174,9 +178,14 @@ impl Txn {
         let is_user_key = |key: &Bytes| user_table(key).is_some();
         self.update_speculation_log(|log| {
             let RowLock { mode, absent, .. } = *lock;
-            log.locks.extend(keys.iter().map(|key| DeferredLock { key: key.clone(), mode, absent, assumed_row }));
-            log.label.clone_from(&lock.label);
-            (log.locks.len() <= MAX_KEYS && keys.iter().all(is_user_key)).then_some(())
+            log.deferred_locks.extend(keys.iter().map(|key| DeferredLock {
+                key: key.clone(),
+                mode,
+                locks_absent_key: absent,
+                assumed_row_exists: assumed_row,
+            }));
+            log.statement_text.clone_from(&lock.label);
+            (log.deferred_locks.len() <= MAX_SPECULATED_KEYS && keys.iter().all(is_user_key)).then_some(())
         })
     }
 
@@ -208,29 +217,29 @@ impl Txn {
         // leader has last sent, and treats their remaining locks as committed.
         let (pushed_index, commits) = {
             let history = client.speculation_history();
-            (history.pushed_index(route.region.id).unwrap_or_default(), history.commits())
+            (history.leader_commit_index(route.region.id).unwrap_or_default(), history.recent_committed_txns())
         };
 
         // The region is recorded before its first read, so that the validation covers all writes from that index on.
         let index = self.update_speculation_log(|log| {
             let progress = progress?;
-            log.reads_follow_locks |= log.has_snapshot_after_lock;
+            log.has_read_after_lock |= log.has_snapshot_after_lock;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
-            let new_reads = || ReplicaReads { route: route.clone(), replica, spans: Vec::new() };
-            let reads = log.reads.entry(route.region.id).or_insert_with(new_reads);
-            reads.replica.reads += progress.reads;
-            (reads.replica.epoch == replica.epoch).then_some(LogIndex(reads.replica.applied_index))
+            let new_reads = || ReplicaReads { route: route.clone(), follower_progress: replica, spans: Vec::new() };
+            let reads = log.reads_by_region.entry(route.region.id).or_insert_with(new_reads);
+            reads.follower_progress.reads += progress.reads;
+            (reads.follower_progress.epoch == replica.epoch).then_some(LogIndex(reads.follower_progress.applied_index))
         })?;
 
-        let reply = client.read_at_index(route, index, body.clone(), commits, deadline).await;
+        let reply = client.read_follower_at_index(route, index, body.clone(), commits, deadline).await;
         // Record which keys the result depends on. A statement that reads too much is not worth speculating on.
         self.update_speculation_log(|log| {
             let (spans, bytes) = spans_read(body, reply.as_ref()?.response.body.as_ref()?)?;
-            log.reads.get_mut(&route.region.id)?.spans.extend(spans);
+            log.reads_by_region.get_mut(&route.region.id)?.spans.extend(spans);
             log.read_bytes += bytes;
-            let span_count: usize = log.reads.values().map(|reads| reads.spans.len()).sum();
-            reply.filter(|_| span_count <= MAX_KEYS && log.read_bytes <= MAX_READ_BYTES)
+            let span_count: usize = log.reads_by_region.values().map(|reads| reads.spans.len()).sum();
+            reply.filter(|_| span_count <= MAX_SPECULATED_KEYS && log.read_bytes <= MAX_READ_BYTES)
         })
     }
 }

@@ -30,21 +30,21 @@ use crate::{
 /// The number of slots that keys are hashed into. A power of two.
 const KEY_HASH_SLOTS: usize = 1024;
 /// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
-const HOT_ROW_BACKOFF: Duration = Duration::from_secs(1);
+const CONTENDED_ROW_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
 /// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
-pub(in crate::client) struct HotRows(Box<[AtomicU64]>);
+pub(in crate::client) struct ContendedRows(Box<[AtomicU64]>);
 
-impl Default for HotRows {
+impl Default for ContendedRows {
     fn default() -> Self {
-        HotRows((0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
+        ContendedRows((0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
-impl HotRows {
+impl ContendedRows {
     fn slot(&self, key: &[u8]) -> &AtomicU64 {
-        &self.0[latch::hash(key) as usize & (KEY_HASH_SLOTS - 1)]
+        &self.0[latch::hash_key(key) as usize & (KEY_HASH_SLOTS - 1)]
     }
 
     fn contains(&self, key: &[u8], now: Instant) -> bool {
@@ -52,7 +52,7 @@ impl HotRows {
     }
 
     pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
-        self.slot(key).store((now.0 + HOT_ROW_BACKOFF).as_millis() as u64, Ordering::Relaxed);
+        self.slot(key).store((now.0 + CONTENDED_ROW_BACKOFF).as_millis() as u64, Ordering::Relaxed);
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct SpeculativeRead {
 impl SpeculativeRead {
     /// Tells the leader to accept the write of this row only if the version that was read is still the newest. Fails
     /// with a conflict if the sorted `mutations` have no write of the row, because the read would then go unchecked.
-    pub(in crate::client) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
+    pub(in crate::client) fn attach_version_check(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
         let Ok(index) = mutations.binary_search_by(|write| write.key.cmp(&self.key)) else {
             return Err(Error::Conflict { key: self.key.clone() });
         };
@@ -81,15 +81,15 @@ impl SpeculativeRead {
 impl Client {
     /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
     async fn read_stale_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
-        let mut response = self.read_own_replica(route, key).await?;
+        let mut response = self.read_local_replica(route, key).await?;
         Some((response.pairs.pop()?.value, Timestamp(response.commit_ts)))
     }
 
     /// Returns what this node's replica knows of `key`, which may be stale.
-    pub(in crate::client) async fn read_own_replica(&self, route: &Route, key: &Bytes) -> Option<GetResponse> {
+    pub(in crate::client) async fn read_local_replica(&self, route: &Route, key: &Bytes) -> Option<GetResponse> {
         let store = self.inner.rpc.local_store().filter(|store| route.region.peer_on(*store).is_some())?;
         let body = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
-        let request = self.request(route, body, self.inner.config.operation_timeout, ReadSource::Nearest);
+        let request = self.build_request(route, body, self.inner.config.operation_timeout, ReadSource::Nearest);
         match self.inner.rpc.call(store, request).await.ok()?.response.body? {
             kv_response::Body::Get(response) => Some(response),
             _ => None,
@@ -105,8 +105,10 @@ impl Txn {
     /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
         let client = self.read_client();
-        let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
-        if client.local_follower(&route).is_none() || client.inner.hot_rows.contains(key, client.inner.clock.now()) {
+        let route = client.inner.region_map.read().locate(key).filter(|route| route.known_leader)?;
+        if client.local_follower_store(&route).is_none()
+            || client.inner.hot_rows.contains(key, client.inner.clock.now())
+        {
             return None;
         }
 
@@ -115,7 +117,7 @@ impl Txn {
         // The commit can check only one such read, and only in a transaction without locks or a read set.
         let mut state = self.state().ok()?;
         if state.speculative_read.is_some()
-            || state.reads.is_some()
+            || state.tracked_reads.is_some()
             || !state.locks.is_empty()
             || state.spill_state.is_some()
         {
@@ -131,7 +133,7 @@ impl Txn {
         if let Some(own_write) = self.own(key) {
             return own_write;
         }
-        let route = self.client().inner.regions.read().locate(key)?;
+        let route = self.client().inner.region_map.read().locate(key)?;
         self.client().read_stale_version(&route, key).await.map(|(value, _)| value)
     }
 

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The sorted keys of one region that get the same kind of lock.
-struct LockGroup {
+struct RegionLockGroup {
     route: Route,
     lock: RowLock,
     keys: Vec<Bytes>,
@@ -34,13 +34,13 @@ struct LockGroup {
 fn strongest_locks(locks: &[DeferredLock]) -> Option<BTreeMap<(RowLockMode, bool), Vec<Bytes>>> {
     let mut by_key = BTreeMap::new();
     for lock in locks {
-        let (mode, absent) = by_key.entry(&lock.key).or_insert((lock.mode, lock.absent));
+        let (mode, absent) = by_key.entry(&lock.key).or_insert((lock.mode, lock.locks_absent_key));
         // A probe waits for all writers of the row, and KEY SHARE does not.
         if (lock.mode.min(*mode), lock.mode.max(*mode)) == (RowLockMode::Probe, RowLockMode::KeyShare) {
             return None;
         }
         *mode = lock.mode.max(*mode);
-        *absent = lock.absent || *absent;
+        *absent = lock.locks_absent_key || *absent;
     }
 
     let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -59,7 +59,9 @@ impl Speculation {
         Box::pin(async move {
             let inner = &self.txn.inner;
             let client = self.txn.client();
-            let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
+            let Some(log) = inner.state.lock().speculation_log.take().filter(|log| !log.has_failed) else {
+                return false;
+            };
 
             let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
             let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
@@ -70,7 +72,7 @@ impl Speculation {
                 inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
             }
             let is_valid = true;
-            client.speculation_history().record_outcome(self.statement, is_valid);
+            client.speculation_history().record_outcome(self.statement_hash, is_valid);
             true
         })
     }
@@ -80,49 +82,55 @@ impl Speculation {
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
         let client = self.txn.client();
         let mut groups = Vec::new();
-        for ((mode, absent), keys) in strongest_locks(&log.locks)? {
-            let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.label.clone() };
+        for ((mode, absent), keys) in strongest_locks(&log.deferred_locks)? {
+            let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.statement_text.clone() };
             for (route, keys) in client.group_by_region(keys, |key| key, client.deadline()).await.ok()? {
                 // The lock of a row must be granted in the same request that validates the read of it.
-                let read_route = log.reads.get(&route.region.id).map(|reads| reads.route.clone());
-                groups.push(LockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
+                let read_route = log.reads_by_region.get(&route.region.id).map(|reads| reads.route.clone());
+                groups.push(RegionLockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
             }
         }
 
         // Row locks expire without heartbeats.
         if !groups.is_empty() {
-            self.txn.keep_alive();
+            self.txn.start_lock_heartbeat();
         }
-        let store_count = self.validate_at_stores(log, &groups).await?;
+        let store_count = self.validate_reads_on_leaders(log, &groups).await?;
 
         // The statement may have assumed that a key has a row, or has none, without reading it. The grants tell.
         let is_as_assumed = |lock: &DeferredLock| {
-            lock.assumed_row.is_none() || lock.assumed_row == self.txn.locked_key_has_row(&lock.key)
+            lock.assumed_row_exists.is_none() || lock.assumed_row_exists == self.txn.locked_key_has_row(&lock.key)
         };
-        if !log.locks.iter().all(is_as_assumed) {
+        if !log.deferred_locks.iter().all(is_as_assumed) {
             return None;
         }
 
         // One store may have validated reads before another granted the locks that they rely on.
-        if log.reads_follow_locks && store_count > 1 && !client.has_planted_bug(Planted::ValidateBeforeLocks) {
-            self.validate_at_stores(log, &[]).await?;
+        if log.has_read_after_lock && store_count > 1 && !client.has_planted_bug(Planted::ValidateBeforeLocks) {
+            self.validate_reads_on_leaders(log, &[]).await?;
         }
         Some(())
     }
 
     /// Sends `groups` and all reads to their leaders at once. Returns the number of stores, if all have agreed.
-    async fn validate_at_stores(&self, log: &SpeculationLog, groups: &[LockGroup]) -> Option<usize> {
-        let routes = log.reads.values().map(|reads| &reads.route).chain(groups.iter().map(|group| &group.route));
+    async fn validate_reads_on_leaders(&self, log: &SpeculationLog, groups: &[RegionLockGroup]) -> Option<usize> {
+        let routes =
+            log.reads_by_region.values().map(|reads| &reads.route).chain(groups.iter().map(|group| &group.route));
         let stores = BTreeMap::from_iter(routes.map(|route| (route.store, route)));
-        let requests = Vec::from_iter(stores.values().map(|route| self.validate_at_store(log, groups, route)));
+        let requests = Vec::from_iter(stores.values().map(|route| self.validate_reads_on_leader(log, groups, route)));
         join_all(requests).await.iter().all(Option::is_some).then_some(stores.len())
     }
 
     /// Sends its locks and reads to the store of `route`, and records the grants. Returns `None` unless it agrees.
-    async fn validate_at_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
+    async fn validate_reads_on_leader(
+        &self,
+        log: &SpeculationLog,
+        groups: &[RegionLockGroup],
+        route: &Route,
+    ) -> Option<()> {
         let groups = Vec::from_iter(groups.iter().filter(|group| group.route.store == route.store));
         let client = self.txn.client();
-        let body = Body::Speculation(self.request(log, &groups, route.store)?);
+        let body = Body::Speculation(self.build_validation_request(log, &groups, route.store)?);
 
         // Any store answers this request, so the answer must not count as that of a leader.
         let route = Route { known_leader: true, ..route.clone() };
@@ -146,39 +154,51 @@ impl Speculation {
         }
 
         for (group, grant) in groups.iter().zip(response.locks) {
-            self.record_grant(group, grant, sent_at)?;
+            self.record_granted_locks(group, grant, sent_at)?;
         }
         Some(())
     }
 
     /// Builds the request to `store`, and records its locks as requested.
-    fn request(&self, log: &SpeculationLog, groups: &[&LockGroup], store: StoreId) -> Option<SpeculationRequest> {
+    fn build_validation_request(
+        &self,
+        log: &SpeculationLog,
+        groups: &[&RegionLockGroup],
+        store: StoreId,
+    ) -> Option<SpeculationRequest> {
         let max_commit_ts = self.txn.client().speculation_history().max_commit_ts.0;
         let mut request =
-            SpeculationRequest { max_commit_ts, reads_follow_locks: log.reads_follow_locks, ..Default::default() };
+            SpeculationRequest { max_commit_ts, reads_follow_locks: log.has_read_after_lock, ..Default::default() };
 
         // With each region's reads goes the state of the replica that served them, so that the leader can look for
         // later writes.
-        for reads in log.reads.values().filter(|reads| reads.route.store == store) {
+        for reads in log.reads_by_region.values().filter(|reads| reads.route.store == store) {
             let progress = self.txn.replica_progress(&reads.route)?;
-            let replica =
-                FollowerProgress { term: progress.term, reads: reads.replica.reads + progress.reads, ..reads.replica };
+            let replica = FollowerProgress {
+                term: progress.term,
+                reads: reads.follower_progress.reads + progress.reads,
+                ..reads.follower_progress
+            };
             request.max_commit_ts = request.max_commit_ts.max(progress.max_commit_ts);
             request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
         }
 
-        for LockGroup { route, lock, keys } in groups {
+        for RegionLockGroup { route, lock, keys } in groups {
             self.txn.state().ok()?.locks.record_request(keys, lock.mode, store);
             let region_id = route.region.id.0;
             let epoch = Some(route.region.epoch.into());
-            request.locks.push(RegionLocks { region_id, epoch, request: Some(self.txn.request(keys, lock, 0).ok()?) });
+            request.locks.push(RegionLocks {
+                region_id,
+                epoch,
+                request: Some(self.txn.build_lock_request(keys, lock, 0).ok()?),
+            });
         }
         Some(request)
     }
 
     /// Records the granted locks of `group` in the transaction. Returns `None` if one is missing, or an earlier one was
     /// lost.
-    fn record_grant(&self, group: &LockGroup, grant: LockRowsResponse, sent_at: Instant) -> Option<()> {
+    fn record_granted_locks(&self, group: &RegionLockGroup, grant: LockRowsResponse, sent_at: Instant) -> Option<()> {
         if grant.rows.len() != group.keys.len() || grant.rows.iter().any(|row| row.skipped) {
             return None;
         }

@@ -46,7 +46,7 @@ impl RequestContext<'_> {
 
     /// Serves a request that only warms the cache: builds the column block at the start of `range`, if there is spare
     /// memory. The reply has no rows, so any replica may do this, even a lagging one.
-    pub(in crate::service) async fn build_block(
+    pub(in crate::service) async fn warm_column_block(
         &self,
         range: &KeyRange,
         request: &ScanRequest,
@@ -55,13 +55,13 @@ impl RequestContext<'_> {
         if !self.inner.caches.blocks.lock().has_spare_room() {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
-        if let Err(refusal) = self.check_timestamp(read_ts).await? {
+        if let Err(refusal) = self.reject_future_ts(read_ts).await? {
             return Ok(scan_error_reply(refusal));
         }
 
         // Writes are recorded from before the snapshot on, so that the cache knows which keys the block lacks.
         let watch = self.watch_writes(range, request);
-        let snapshot = self.warm_up_snapshot(range).await?;
+        let snapshot = self.snapshot_for_cache_warming(range).await?;
         // Garbage collection must not have removed a version that the block needs.
         if let Err(refusal) = self.check_safe_point(read_ts).await? {
             return Ok(scan_error_reply(refusal));
@@ -70,10 +70,16 @@ impl RequestContext<'_> {
     }
 
     /// Returns a snapshot from which to fill a cache for `range`. If the request allows any replica, it may be stale.
-    pub(in crate::service) async fn warm_up_snapshot(&self, range: &KeyRange) -> Result<RegionSnapshot, RegionError> {
+    pub(in crate::service) async fn snapshot_for_cache_warming(
+        &self,
+        range: &KeyRange,
+    ) -> Result<RegionSnapshot, RegionError> {
         // Timestamp zero accepts the replica's state however far it lags.
-        let stale_snapshot =
-            if self.any_replica { self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) } else { None };
+        let stale_snapshot = if self.allows_follower_read {
+            self.inner.store.past_snapshot(&self.region_target, Timestamp::ZERO)
+        } else {
+            None
+        };
         let snapshot = match stale_snapshot {
             Some(snapshot) => snapshot,
             None => self.snapshot().await?,
@@ -94,24 +100,24 @@ impl RequestContext<'_> {
         request: &ScanRequest,
     ) -> Reply {
         if let Some(search) = &request.nearest {
-            return self.nearest_page(snapshot, range, request, search);
+            return self.nearest_neighbour_page(snapshot, range, request, search);
         }
 
-        let Some(watch) = watch else { return self.page(snapshot, range, request) };
-        let page = self.block_page(&watch, snapshot, range, request);
+        let Some(watch) = watch else { return self.scan_engine_page(snapshot, range, request) };
+        let page = self.read_page_from_block(&watch, snapshot, range, request);
         drop(watch);
         match page {
             Ok(Some(page)) => page,
             // Fall back to the engine, even after a decoding error. That may be in a column that this request does not
             // need.
-            Ok(None) | Err(MvccError::Pushdown(_)) => self.page(snapshot, range, request),
+            Ok(None) | Err(MvccError::Pushdown(_)) => self.scan_engine_page(snapshot, range, request),
             Err(fault) => scan_error_reply(fault.into()),
         }
     }
 
     /// Reads one page of scan results from a column block (cached rows in columnar form), building the block if needed.
     /// Returns `None` if the caller has to scan the engine instead.
-    fn block_page(
+    fn read_page_from_block(
         &self,
         watch: &WriteWatch<'_>,
         snapshot: &RegionSnapshot,
@@ -155,10 +161,10 @@ impl RequestContext<'_> {
         // A scan of part of the block, or at an old timestamp, knows less than the cache.
         if part == block.range && !cached_delta.is_newer_than(read.ts) {
             if delta.needs_merge(limits) {
-                self.offer_block(watch, block.merge(&read, &delta)?);
+                self.try_cache_block(watch, block.merge(&read, &delta)?);
             } else if !Arc::ptr_eq(&delta, &cached_delta) {
                 watch.cache.lock().offer_delta(watch.id, &block, &delta, now);
-                self.inner.caches.rebalance();
+                self.inner.caches.rebalance_memory();
             }
         }
 
@@ -181,7 +187,8 @@ impl RequestContext<'_> {
     ) -> Result<Option<BlockView>, MvccError> {
         let planted_bug = &self.inner.planted_bug;
         let limits = watch.cache.lock().limits();
-        let build = |range, spec| Ok(Block::build(read, &range, spec, limits)?.map(|new| self.offer_block(watch, new)));
+        let build =
+            |range, spec| Ok(Block::build(read, &range, spec, limits)?.map(|new| self.try_cache_block(watch, new)));
 
         let lookup = watch.cache.lock().find(range, self.inner.clock.now());
         let view = match lookup {
@@ -204,10 +211,10 @@ impl RequestContext<'_> {
     }
 
     /// Offers a new block, with the keys for which it may be outdated, to the cache.
-    fn offer_block(&self, watch: &WriteWatch<'_>, (block, outdated_keys): (Block, Vec<Bytes>)) -> BlockView {
+    fn try_cache_block(&self, watch: &WriteWatch<'_>, (block, outdated_keys): (Block, Vec<Bytes>)) -> BlockView {
         let block = Arc::new(block);
         watch.cache.lock().offer(watch.id, &block, &outdated_keys, self.inner.clock.now());
-        self.inner.caches.rebalance();
+        self.inner.caches.rebalance_memory();
         BlockView { block, delta: Arc::default(), outdated_keys }
     }
 }

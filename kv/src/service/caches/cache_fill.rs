@@ -33,22 +33,22 @@ const MAX_SEGMENTS_PER_MISS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
 struct CacheMiss {
-    target: Target,
-    first: Bytes,
-    last: Bytes,
+    region_target: Target,
+    first_key: Bytes,
+    last_key: Bytes,
     /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
     read_ts: Timestamp,
     /// Whether a follower read has missed. Other misses are loaded only while this store leads the region.
-    is_follower: bool,
+    is_follower_read: bool,
 }
 
 impl CacheMiss {
     /// Returns a snapshot from which the missed keys can be loaded.
     fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
-        if self.is_follower {
-            store.applied_snapshot(&self.target, LogIndex(0))
+        if self.is_follower_read {
+            store.applied_snapshot(&self.region_target, LogIndex(0))
         } else {
-            store.try_snapshot(&self.target)?.ok()
+            store.try_snapshot(&self.region_target)?.ok()
         }
     }
 }
@@ -58,30 +58,37 @@ impl CacheMiss {
 pub(in crate::service) struct FillQueue {
     misses: VecDeque<CacheMiss>,
     /// Whether a task is draining the queue.
-    has_task: bool,
+    is_task_running: bool,
 }
 
 impl RequestContext<'_> {
     /// Queues the rows of a point read for loading into the row cache, unless they are cached or too large. `rows` has
     /// each key with the length of its value.
-    pub(in crate::service) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
+    pub(in crate::service) fn queue_rows_for_caching<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small_rows = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         for (key, _) in small_rows.take(MAX_FILLS_PER_REQUEST) {
-            self.cache_span(key, key, Timestamp::ZERO);
+            self.queue_span_for_caching(key, key, Timestamp::ZERO);
         }
     }
 
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
     /// the engine.
-    pub(in crate::service) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
-        self.inner.queue_fill(self.target, first, last, read_ts, self.read_index.is_some());
+    pub(in crate::service) fn queue_span_for_caching(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
+        self.inner.queue_cache_fill(self.region_target, first, last, read_ts, self.read_index.is_some());
     }
 }
 
 impl Inner {
     /// Queues the uncached keys from `first` to `last` for loading into the row cache, and starts the task that loads
     /// them unless it is running. Drops the miss if the cache declines it or the queue is full.
-    pub(super) fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
+    pub(super) fn queue_cache_fill(
+        &self,
+        target: Target,
+        first: &[u8],
+        last: &[u8],
+        read_ts: Timestamp,
+        is_follower: bool,
+    ) {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);
@@ -89,11 +96,17 @@ impl Inner {
         let mut queue = self.caches.fill_queue.lock();
         if queue.misses.len() < MAX_QUEUED_MISSES {
             let last = Bytes::copy_from_slice(last);
-            queue.misses.push_back(CacheMiss { target, first, last, read_ts, is_follower });
+            queue.misses.push_back(CacheMiss {
+                region_target: target,
+                first_key: first,
+                last_key: last,
+                read_ts,
+                is_follower_read: is_follower,
+            });
         }
 
-        if !queue.has_task {
-            queue.has_task = true;
+        if !queue.is_task_running {
+            queue.is_task_running = true;
             drop(queue);
             let caches = Arc::clone(&self.caches);
             let store = Arc::clone(&self.store);
@@ -107,20 +120,20 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     // The task ends under the queue's lock, so a miss that is queued later starts a new one.
     let next_miss = || {
         let mut queue = caches.fill_queue.lock();
-        queue.has_task = !queue.misses.is_empty();
+        queue.is_task_running = !queue.misses.is_empty();
         queue.misses.pop_front()
     };
 
     while let Some(miss) = next_miss() {
         // Let the row cache use the memory that the other caches do not need now.
-        caches.rebalance();
-        let region = if miss.is_follower {
-            store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region))
+        caches.rebalance_memory();
+        let region = if miss.is_follower_read {
+            store.applied(&miss.region_target).map(|(view, _)| Arc::clone(&view.region))
         } else {
-            store.leased(&miss.target)
+            store.leased(&miss.region_target)
         };
         if let Some(region) = region {
-            let fill = CacheFill { caches, store, miss: &miss, region: &region.range };
+            let fill = CacheFill { caches, store, miss: &miss, region_range: &region.range };
             fill.read_ahead();
             fill.load_missed_keys();
         }
@@ -133,7 +146,7 @@ struct CacheFill<'a> {
     caches: &'a Caches,
     store: &'a dyn RegionStore,
     miss: &'a CacheMiss,
-    region: &'a KeyRange,
+    region_range: &'a KeyRange,
 }
 
 impl CacheFill<'_> {
@@ -141,9 +154,9 @@ impl CacheFill<'_> {
     /// uncached range around the missed key, and stays within that key's index.
     fn read_ahead(&self) -> Option<()> {
         let cache = &self.caches.rows;
-        let first = &self.miss.first;
+        let first = &self.miss.first_key;
         let (space, table, index, _) = keyspace::split_prefix(first)?;
-        let bounds = keyspace::index_range(space, table, index).intersect(self.region)?;
+        let bounds = keyspace::index_range(space, table, index).intersect(self.region_range)?;
         let mut start = cache.read().gap_before(first)?.intersect(&bounds)?.start;
 
         for _ in 0..READ_AHEAD_SEGMENTS {
@@ -160,7 +173,7 @@ impl CacheFill<'_> {
     /// Loads segments until all missed keys are cached. The result only serves to stop early with `?`.
     fn load_missed_keys(&self) -> Option<()> {
         let cache = &self.caches.rows;
-        let CacheMiss { first, last, .. } = self.miss;
+        let CacheMiss { first_key: first, last_key: last, .. } = self.miss;
         let first_missing = cache.read().first_missing(first, last)?;
         let mut start = self.segment_start_around(&first_missing).unwrap_or(first_missing);
         for _ in 0..MAX_SEGMENTS_PER_MISS {
@@ -173,7 +186,7 @@ impl CacheFill<'_> {
     /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
     fn segment_start_around(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
-        let gap = cache.gap_before(key)?.intersect(self.region)?;
+        let gap = cache.gap_before(key)?.intersect(self.region_range)?;
         let max_rows = cache.limits().rows;
         drop(cache);
 

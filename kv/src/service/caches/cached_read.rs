@@ -104,7 +104,7 @@ impl Service {
 
     /// Returns the counters of the reads that the row cache has answered without a request.
     pub fn cached_reads(&self) -> &CachedReadCounts {
-        &self.inner.caches.cached_reads
+        &self.inner.caches.cached_read_counts
     }
 
     /// Returns the region if this store has every write of it that is visible at the read's timestamp, and no further
@@ -145,7 +145,7 @@ impl Service {
     /// Returns whether a finished read is valid: the replica can still serve it, and garbage collection cannot have
     /// removed a version that it had to see. Counts a follower's valid read in `follower_count`.
     fn validate_cached_read(&self, read: CachedRead, follower_count: &AtomicU64) -> bool {
-        if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
+        if self.readable_region(read).is_none() || !self.inner.safe_point_lease.accepts_ts(read.ts) {
             return false;
         }
 

@@ -19,12 +19,12 @@ use crate::{
 const GRAPH_ENTRIES_PER_STEP: usize = 256;
 
 /// What a task needs to work on one graph.
-struct GraphTask {
+struct VectorGraphTask {
     caches: Arc<Caches>,
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
-    target: Target,
-    id: GraphId,
+    region_target: Target,
+    graph_id: GraphId,
     graph: SharedGraph,
     /// The keys that the task has not reached yet.
     remaining_range: KeyRange,
@@ -32,34 +32,34 @@ struct GraphTask {
 
 /// Fills a new graph from one engine snapshot. When it is dropped, the graph becomes ready for the keys that it has.
 struct GraphBuild {
-    task: GraphTask,
+    task: VectorGraphTask,
     snapshot: Option<RegionSnapshot>,
 }
 
 /// One pass over the changed keys of a graph.
-struct GraphUpdate(GraphTask);
+struct GraphUpdate(VectorGraphTask);
 
 impl RequestContext<'_> {
     /// Starts to fill the graph that `GraphCache::begin_build` has registered for `range`.
-    pub(in crate::service) fn start_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
-        let task = self.graph_task(id, graph, range);
+    pub(in crate::service) fn start_graph_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
+        let task = self.new_graph_task(id, graph, range);
         let mut build = GraphBuild { snapshot: task.snapshot(), task };
-        run_in_steps(&self.inner.spawner, Box::new(move || build.step()));
+        run_in_steps(&self.inner.spawner, Box::new(move || build.add_next_entries()));
     }
 
     /// Starts the task that `GraphCache::begin_update` has asked for.
-    pub(in crate::service) fn start_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
-        let mut update = GraphUpdate(self.graph_task(id, graph, range));
-        run_in_steps(&self.inner.spawner, Box::new(move || update.step()));
+    pub(in crate::service) fn start_graph_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
+        let mut update = GraphUpdate(self.new_graph_task(id, graph, range));
+        run_in_steps(&self.inner.spawner, Box::new(move || update.apply_next_changes()));
     }
 
-    fn graph_task(&self, id: GraphId, graph: SharedGraph, remaining_range: KeyRange) -> GraphTask {
-        GraphTask {
+    fn new_graph_task(&self, id: GraphId, graph: SharedGraph, remaining_range: KeyRange) -> VectorGraphTask {
+        VectorGraphTask {
             caches: Arc::clone(&self.inner.caches),
             store: Arc::clone(&self.inner.store),
             clock: Arc::clone(&self.inner.clock),
-            target: self.target,
-            id,
+            region_target: self.region_target,
+            graph_id: id,
             graph,
             remaining_range,
         }
@@ -84,17 +84,17 @@ fn run_in_steps(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool
     }));
 }
 
-impl GraphTask {
+impl VectorGraphTask {
     /// Returns the present state of this store's replica, leader or not. `None` if the region has changed its range.
     fn snapshot(&self) -> Option<RegionSnapshot> {
-        let as_leader = self.store.try_snapshot(&self.target).and_then(Result::ok);
-        as_leader.or_else(|| self.store.past_snapshot(&self.target, Timestamp::ZERO))
+        let as_leader = self.store.try_snapshot(&self.region_target).and_then(Result::ok);
+        as_leader.or_else(|| self.store.past_snapshot(&self.region_target, Timestamp::ZERO))
     }
 }
 
 impl GraphBuild {
     /// Adds the next entries to the graph. Returns whether more are left.
-    fn step(&mut self) -> Result<bool, MvccError> {
+    fn add_next_entries(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
 
         let mut graph = task.graph.write();
@@ -104,26 +104,26 @@ impl GraphBuild {
             Timestamp::MAX,
             MAX_CHANGED_KEYS,
             |key, value| {
-                graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
+                graph.vector_graph.set(key, Some(value)).map_err(MvccError::Pushdown)?;
                 entries += 1;
                 Ok(entries < GRAPH_ENTRIES_PER_STEP)
             },
         );
         let Ok(Some(walk)) = walk else {
             // The graph may now have entries beyond the range that the cache knows of.
-            task.caches.graphs.lock().abandon(task.id);
+            task.caches.graphs.lock().abandon(task.graph_id);
             return walk.map(|_| false);
         };
 
         // The graph now has versions up to this timestamp, so it cannot answer older reads.
         graph.recent_versions.raise_floor(walk.newest_ts);
-        let bytes = graph.vectors.bytes();
+        let bytes = graph.vector_graph.bytes();
         drop(graph);
 
         // Report the progress and the locked keys to the cache, which returns the range that is still to be built.
         let progress = (walk.range.end, bytes);
-        let rest = task.caches.graphs.lock().built(task.id, progress, &walk.changed, task.clock.now());
-        task.caches.rebalance();
+        let rest = task.caches.graphs.lock().built(task.graph_id, progress, &walk.changed, task.clock.now());
+        task.caches.rebalance_memory();
         let Some(rest) = rest else { return Ok(false) };
         task.remaining_range = rest;
         Ok(true)
@@ -132,15 +132,16 @@ impl GraphBuild {
 
 impl Drop for GraphBuild {
     fn drop(&mut self) {
-        self.task.caches.graphs.lock().end_build(self.task.id);
+        self.task.caches.graphs.lock().end_build(self.task.graph_id);
     }
 }
 
 impl GraphUpdate {
     /// Takes the next changed keys into the graph. Returns whether there were any.
-    fn step(&mut self) -> Result<bool, MvccError> {
+    fn apply_next_changes(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
-        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, GRAPH_ENTRIES_PER_STEP);
+        let changes =
+            task.caches.graphs.lock().next_changes(task.graph_id, &task.remaining_range, GRAPH_ENTRIES_PER_STEP);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
         // The next step begins right after the last key of this one.
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
@@ -155,8 +156,8 @@ impl GraphUpdate {
             let (commit_ts, value) = reader.newest_value(&key)?;
             // Lock the graph for each key, so that searches can run in between.
             let mut graph = task.graph.write();
-            if let Err(reason) = graph.vectors.set(&key, value.as_deref()) {
-                task.caches.graphs.lock().remove(task.id);
+            if let Err(reason) = graph.vector_graph.set(&key, value.as_deref()) {
+                task.caches.graphs.lock().remove(task.graph_id);
                 return Err(MvccError::Pushdown(reason));
             }
             graph.recent_versions.add(key.clone(), commit_ts);
@@ -165,16 +166,16 @@ impl GraphUpdate {
 
         // Tell the cache which changes the graph now has, and its new size.
         let graph = task.graph.read();
-        let size = (graph.vectors.bytes(), graph.vectors.needs_rebuild());
+        let size = (graph.vector_graph.bytes(), graph.vector_graph.needs_rebuild());
         drop(graph);
-        task.caches.graphs.lock().updated(task.id, &applied_changes, size, task.clock.now());
-        task.caches.rebalance();
+        task.caches.graphs.lock().updated(task.graph_id, &applied_changes, size, task.clock.now());
+        task.caches.rebalance_memory();
         Ok(true)
     }
 }
 
 impl Drop for GraphUpdate {
     fn drop(&mut self) {
-        self.0.caches.graphs.lock().end_update(self.0.id);
+        self.0.caches.graphs.lock().end_update(self.0.graph_id);
     }
 }

@@ -22,7 +22,7 @@ use raftstore::{
 use smallvec::SmallVec;
 
 use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
-use super::{RequestContext, pushed_commits::PushedCommits, sequence::SequenceTable};
+use super::{RequestContext, pushed_commits::PushedCommitTxns, sequence::SequenceTable};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
@@ -39,7 +39,7 @@ const WRITE_OPS_PER_CHUNK: usize = 64;
 
 /// The graph of one range of a vector index, with the versions that it has taken in last.
 pub(super) struct CachedGraph {
-    pub(super) vectors: Box<dyn VectorGraph>,
+    pub(super) vector_graph: Box<dyn VectorGraph>,
     pub(super) recent_versions: RecentVersions,
 }
 
@@ -54,11 +54,11 @@ pub(super) struct Caches {
     pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
     pub(super) rows: RwLock<RowCache>,
     pub(super) fill_queue: Mutex<FillQueue>,
-    pub(super) cached_reads: CachedReadCounts,
+    pub(super) cached_read_counts: CachedReadCounts,
     pub(super) read_leases: read_leases::ReadLeaseTable,
     pub(super) sequences: Mutex<SequenceTable>,
-    pub(super) feed: Mutex<FeedIndex>,
-    pub(super) pushed_commits: Mutex<PushedCommits>,
+    pub(super) feed_index: Mutex<FeedIndex>,
+    pub(super) pushed_commits: Mutex<PushedCommitTxns>,
     pub(super) recent_writes: Mutex<super::speculation::RecentWrites>,
     /// The highest commit timestamp of the user rows that were written to the engine.
     pub(super) max_commit_ts: AtomicU64,
@@ -68,14 +68,14 @@ pub(super) struct Caches {
 
 impl Caches {
     /// Drops the cached blocks, graphs and rows of `range`.
-    pub(super) fn forget(&self, range: &KeyRange) {
+    pub(super) fn invalidate_range(&self, range: &KeyRange) {
         self.blocks.lock().forget(range);
         self.graphs.lock().forget(range);
         self.rows.write().forget(range);
     }
 
     /// Takes the memory of the graphs from the column blocks, and lends the row cache what neither uses now.
-    pub(super) fn rebalance(&self) {
+    pub(super) fn rebalance_memory(&self) {
         let graph_bytes = self.graphs.lock().bytes();
         let mut blocks = self.blocks.lock();
         blocks.lend(graph_bytes);
@@ -87,7 +87,7 @@ impl Caches {
 
 impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
-        self.feed.lock().before_write(ops);
+        self.feed_index.lock().log_batch_versions(ops);
 
         // Track the highest commit timestamp of user rows. Bulk writes are paced by it.
         let commit_ts = |op: &WriteOp| match op {
@@ -100,7 +100,7 @@ impl Observer for Caches {
     }
 
     fn written(&self, ops: &[WriteOp]) {
-        self.feed.lock().after_write(ops);
+        self.feed_index.lock().track_batch_locks(ops);
 
         // A deliberate bug, which the tests must detect.
         if self.planted_bug.get().is_some_and(|slot| slot.has(Planted::CachesSkipRuns))
@@ -133,13 +133,13 @@ impl Observer for Caches {
     }
 
     fn ingested(&self, file: &proto::wire::Ingest) {
-        self.forget(&file.range());
-        self.feed.lock().on_file_ingested(Timestamp(file.version_ts));
+        self.invalidate_range(&file.range());
+        self.feed_index.lock().on_file_ingested(Timestamp(file.version_ts));
     }
 
     fn restored(&self, range: &KeyRange) {
-        self.forget(range);
-        self.feed.lock().on_snapshot_applied(range);
+        self.invalidate_range(range);
+        self.feed_index.lock().on_snapshot_applied(range);
     }
 }
 
@@ -182,7 +182,7 @@ impl RequestContext<'_> {
         // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
         // write these keys without taking this store's latches.
         if !latest_states.is_empty()
-            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
+            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.region_target }).is_none()
         {
             latest_states.clear();
         }

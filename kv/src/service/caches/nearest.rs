@@ -21,7 +21,7 @@ use crate::{
     },
     service::{
         RequestContext,
-        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_error_reply, spec},
+        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_error_reply, scan_spec_of},
     },
 };
 
@@ -30,9 +30,9 @@ const MIN_GRAPH_ENTRIES: usize = 256;
 /// A search for more entries than this reads all of them instead of using a graph.
 const MAX_GRAPH_SEARCH_RESULTS: u32 = 8192;
 
-/// The `count` nearest of the entries that were offered.
+/// The `max_entries` nearest of the entries that were offered.
 struct NearestEntries {
-    count: usize,
+    max_entries: usize,
     distance: DistanceToQuery,
     /// The rank of the distance, the key and the value of each entry. The farthest is on top.
     heap: BinaryHeap<(u32, Bytes, Bytes)>,
@@ -41,16 +41,17 @@ struct NearestEntries {
 impl NearestEntries {
     fn new(vectors: &dyn VectorSearch, search: &NearestSearch) -> Result<Self, MvccError> {
         let distance = vectors.distance_to(search).map_err(MvccError::Pushdown)?;
-        Ok(NearestEntries { count: search.count as usize, distance, heap: BinaryHeap::new() })
+        Ok(NearestEntries { max_entries: search.count as usize, distance, heap: BinaryHeap::new() })
     }
 
-    /// Keeps the entry if it is among the `count` nearest so far, and then drops the farthest if there are too many.
-    fn offer(&mut self, key: &[u8], value: &[u8]) {
+    /// Keeps the entry if it is among the `max_entries` nearest so far, and then drops the farthest if there are too
+    /// many.
+    fn insert_if_nearer(&mut self, key: &[u8], value: &[u8]) {
         let Some(distance) = (self.distance)(value) else { return };
         // These integers have the order of the floating-point numbers.
         let rank = if distance.is_sign_negative() { !distance.to_bits() } else { distance.to_bits() | (1 << 31) };
 
-        if self.heap.len() >= self.count {
+        if self.heap.len() >= self.max_entries {
             if self.heap.peek().is_none_or(|(farthest, ..)| *farthest <= rank) {
                 return;
             }
@@ -73,26 +74,30 @@ impl NearestEntries {
 
 impl RequestContext<'_> {
     /// Returns the nearest entries of the first part of `range`. A store without vector search returns all of them.
-    pub(in crate::service) fn nearest_page(
+    pub(in crate::service) fn nearest_neighbour_page(
         &self,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Reply {
-        let page = match self.inner.node.vector_search.get() {
-            Some(vectors) => self.search(&**vectors, snapshot, range, request, search),
-            None => Ok(self.page(snapshot, range, request)),
+        let page = match self.inner.node_services.vector_search.get() {
+            Some(vectors) => self.search_nearest(&**vectors, snapshot, range, request, search),
+            None => Ok(self.scan_engine_page(snapshot, range, request)),
         };
         page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
 
     /// Serves a request that only starts to build the graph for `range`. The reply has no entries, so any replica may
     /// do this, even a lagging one.
-    pub(in crate::service) async fn prepare_graph(&self, range: &KeyRange, index: &[u8]) -> Result<Reply, RegionError> {
-        let snapshot = self.warm_up_snapshot(range).await?;
-        let is_building = match self.inner.node.vector_search.get() {
-            Some(vectors) => self.start_build_if_needed(&**vectors, &snapshot, range, index),
+    pub(in crate::service) async fn warm_vector_graph(
+        &self,
+        range: &KeyRange,
+        index: &[u8],
+    ) -> Result<Reply, RegionError> {
+        let snapshot = self.snapshot_for_cache_warming(range).await?;
+        let is_building = match self.inner.node_services.vector_search.get() {
+            Some(vectors) => self.start_graph_build_if_needed(&**vectors, &snapshot, range, index),
             None => Ok(false),
         };
         Ok(match is_building {
@@ -103,7 +108,7 @@ impl RequestContext<'_> {
 
     /// Returns a page of the entries of `range` that are nearest to the query: from a graph if one can answer, and
     /// otherwise by comparing every entry.
-    fn search(
+    fn search_nearest(
         &self,
         vectors: &dyn VectorSearch,
         snapshot: &RegionSnapshot,
@@ -111,7 +116,7 @@ impl RequestContext<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
-        self.start_build_if_needed(vectors, snapshot, range, &search.index)?;
+        self.start_graph_build_if_needed(vectors, snapshot, range, &search.index)?;
 
         let read_ts = Timestamp(request.read_ts);
         let bypass = bypassed_locks(request.own, request.passed.clone());
@@ -122,7 +127,7 @@ impl RequestContext<'_> {
             let reader = Reader::for_keys(&*snapshot.engine, &keys);
             for key in &keys {
                 match reader.read(key, read_ts, &bypass)? {
-                    Ok(Some(value)) => nearest.offer(key, &value),
+                    Ok(Some(value)) => nearest.insert_if_nearer(key, &value),
                     Ok(None) => {}
                     Err(lock) => return Ok(page_reply(PageEnd::Locked(lock), 0, Vec::new())),
                 }
@@ -136,8 +141,8 @@ impl RequestContext<'_> {
         }
 
         // No graph can answer, or its answer is too large for one page: compare every entry.
-        let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &bypass, |key, value| {
-            nearest.offer(key, value);
+        let (end, _) = scan_page(&*snapshot.engine, range, scan_spec_of(request), &bypass, |key, value| {
+            nearest.insert_if_nearer(key, value);
             Ok(())
         })?;
         Ok(nearest.into_page(end))
@@ -164,7 +169,7 @@ impl RequestContext<'_> {
         // From time to time, a background task takes the changed keys into the graph. This search does not wait for it.
         let is_due = cache.lock().begin_update(id, &part, now);
         if is_due {
-            self.start_update(id, Arc::clone(&graph), part.clone());
+            self.start_graph_update(id, Arc::clone(&graph), part.clone());
         }
         if search.count > MAX_GRAPH_SEARCH_RESULTS {
             return None;
@@ -181,13 +186,13 @@ impl RequestContext<'_> {
         // The graph must skip the changed keys and those outside `part`. If there are none, it needs no filter.
         let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
         let accepts = (part != graph_range || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
-        graph.vectors.search(search, accepts, &mut |key, value| nearest.offer(key, value)).ok()?;
+        graph.vector_graph.search(search, accepts, &mut |key, value| nearest.insert_if_nearer(key, value)).ok()?;
         Some((part, keys))
     }
 
     /// Starts to build the graph for this region's part of the index that contains `range`, if it needs one. Returns
     /// whether that graph is still to come.
-    fn start_build_if_needed(
+    fn start_graph_build_if_needed(
         &self,
         vectors: &dyn VectorSearch,
         snapshot: &RegionSnapshot,
@@ -205,25 +210,26 @@ impl RequestContext<'_> {
         if need != GraphBuildNeed::Build {
             return Ok(need == GraphBuildNeed::Wait);
         }
-        if !is_worth_a_graph(snapshot, &index_range)? {
+        if !should_build_graph(snapshot, &index_range)? {
             return Ok(false);
         }
 
         let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
-        let graph = Arc::new(RwLock::new(CachedGraph { vectors, recent_versions: RecentVersions::default() }));
+        let graph =
+            Arc::new(RwLock::new(CachedGraph { vector_graph: vectors, recent_versions: RecentVersions::default() }));
         let mut cache = cache.lock();
         // Another search may have started the build in the meantime.
         if cache.need(index, &index_range, now) == GraphBuildNeed::Build {
             let id = cache.begin_build(Arc::clone(&graph), index, &index_range, now);
             drop(cache);
-            self.start_build(id, graph, index_range);
+            self.start_graph_build(id, graph, index_range);
         }
         Ok(true)
     }
 }
 
 /// Returns whether `range` has enough entries for a graph, or so many deleted ones that a scan is slow.
-fn is_worth_a_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
+fn should_build_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
     let mut entries = 0;
     let walk = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
         entries += 1;

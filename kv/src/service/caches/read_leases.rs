@@ -43,10 +43,10 @@ use crate::{
 };
 
 /// How long a gateway may use a lease after it has sent the request. The first write of a table may wait this long.
-pub(crate) const READ_LEASE: Duration = Duration::from_millis(50);
-/// How long a store honours a lease: [`READ_LEASE`] and the allowance for drift.
+pub(crate) const READ_LEASE_DURATION: Duration = Duration::from_millis(50);
+/// How long a store honours a lease: [`READ_LEASE_DURATION`] and the allowance for drift.
 const LEASE_WITH_DRIFT: Duration =
-    Duration::from_micros(READ_LEASE.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
+    Duration::from_micros(READ_LEASE_DURATION.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
 const _: () = assert!(LEASE_WITH_DRIFT.as_micros() <= GRACE_PERIOD.as_micros());
 /// Maximum number of tables that a store watches. Further ones get no leases.
 const MAX_WATCHED_TABLES: usize = 1024;
@@ -70,24 +70,24 @@ impl Default for ReadLeaseLimits {
 
 /// The last lease of a table in one region.
 #[derive(Clone, Copy)]
-struct Grant {
+struct ReadLeaseGrant {
     leadership: Target,
     read_index: LogIndex,
     granted_at: Instant,
 }
 
 /// A time up to now in which no write of a table has begun.
-struct QuietPeriod {
+struct WriteFreePeriod {
     start: Instant,
     /// Earlier commands may write the table.
     first_command_id: CommandId,
-    grants: BTreeMap<RegionId, Grant>,
+    grants_by_region: BTreeMap<RegionId, ReadLeaseGrant>,
 }
 
 #[derive(Default)]
 struct WatchedTable {
     /// `None` from a write until the next request.
-    quiet_period: Option<QuietPeriod>,
+    write_free_period: Option<WriteFreePeriod>,
     last_request_at: Instant,
     /// `None` until the first grant.
     leases_end: Option<Instant>,
@@ -97,19 +97,19 @@ struct WatchedTable {
 #[derive(Default)]
 pub(in crate::service) struct ReadLeaseTable {
     pub(in crate::service) limits: Mutex<ReadLeaseLimits>,
-    /// Whether `watches` has an entry. Changed only under its mutex.
-    has_watches: AtomicBool,
-    watches: Mutex<BTreeMap<u32, WatchedTable>>,
+    /// Whether `watched_tables` has an entry. Changed only under its mutex.
+    has_watched_tables: AtomicBool,
+    watched_tables: Mutex<BTreeMap<u32, WatchedTable>>,
 }
 
 impl ReadLeaseTable {
     /// Returns the watched tables that have one of `keys`.
-    fn tables_of(&self, keys: &[Bytes]) -> Vec<u32> {
-        if !self.has_watches.load(Ordering::SeqCst) {
+    fn watched_tables_of_keys(&self, keys: &[Bytes]) -> Vec<u32> {
+        if !self.has_watched_tables.load(Ordering::SeqCst) {
             return Vec::new();
         }
 
-        let watches = self.watches.lock();
+        let watches = self.watched_tables.lock();
         let mut tables = Vec::new();
         let mut previous_table = None;
         for table in keys.iter().filter_map(|key| user_table(key)) {
@@ -122,15 +122,15 @@ impl ReadLeaseTable {
     }
 
     /// Returns the watched tables that overlap `range`.
-    fn tables_in(&self, range: &KeyRange) -> Vec<u32> {
+    fn watched_tables_in_range(&self, range: &KeyRange) -> Vec<u32> {
         let overlaps = |table: &u32| table_range(SQL_KEYSPACE, *table).intersect(range).is_some();
-        self.watches.lock().keys().copied().filter(overlaps).collect()
+        self.watched_tables.lock().keys().copied().filter(overlaps).collect()
     }
 
     /// Returns when the leases of the tables in `range` end, which may be in the past.
     pub(in crate::service) fn leases_end(&self, range: &KeyRange) -> Instant {
-        let tables = self.tables_in(range);
-        let watches = self.watches.lock();
+        let tables = self.watched_tables_in_range(range);
+        let watches = self.watched_tables.lock();
         tables.iter().filter_map(|table| watches.get(table)?.leases_end).max().unwrap_or_default()
     }
 }
@@ -158,7 +158,7 @@ impl Service {
                 let (Ok(None), Ok(value)) = (reader.lock(key), reader.get(key, Timestamp::MAX)) else { return None };
                 if value.as_ref().map_or(0, Bytes::len) <= LARGEST_VALUE_BYTES {
                     let is_follower = true;
-                    inner.queue_fill(*target, key, key, Timestamp::ZERO, is_follower);
+                    inner.queue_cache_fill(*target, key, key, Timestamp::ZERO, is_follower);
                 }
                 value
             }
@@ -178,13 +178,13 @@ impl Inner {
         }
 
         let leases = &self.caches.read_leases;
-        let mut watches = leases.watches.lock();
+        let mut watches = leases.watched_tables.lock();
         let now = self.clock.now();
         let mut remaining = Duration::ZERO;
         let mut was_read = false;
         for table in tables {
             let Some(watch) = watches.get_mut(table) else { continue };
-            watch.quiet_period = None;
+            watch.write_free_period = None;
             if let Some(end) = watch.leases_end.filter(|end| now < *end) {
                 remaining = remaining.max(end.since(now));
             } else {
@@ -195,9 +195,9 @@ impl Inner {
 
         // This comes before any other write can see that the watch is gone.
         if was_read {
-            self.concurrency.newest_reads().record_read_of_all();
+            self.concurrency.newest_read_tracker().record_read_of_all_keys();
         }
-        leases.has_watches.store(!watches.is_empty(), Ordering::SeqCst);
+        leases.has_watched_tables.store(!watches.is_empty(), Ordering::SeqCst);
         if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { remaining }
     }
 
@@ -207,12 +207,14 @@ impl Inner {
         let now = self.clock.now();
         let mut idle_tables = Vec::new();
         let mut busy_regions = BTreeMap::new();
-        for (table, watch) in self.caches.read_leases.watches.lock().iter_mut() {
+        for (table, watch) in self.caches.read_leases.watched_tables.lock().iter_mut() {
             if now.since(watch.last_request_at) > WATCH_IDLE_TIMEOUT {
                 idle_tables.push(*table);
-            } else if let Some(period) = &mut watch.quiet_period {
-                period.grants.retain(|_, grant| now.since(grant.granted_at) < WATCH_IDLE_TIMEOUT);
-                for grant in period.grants.values().filter(|grant| now.since(grant.granted_at) < HIBERNATION_DELAY) {
+            } else if let Some(period) = &mut watch.write_free_period {
+                period.grants_by_region.retain(|_, grant| now.since(grant.granted_at) < WATCH_IDLE_TIMEOUT);
+                for grant in
+                    period.grants_by_region.values().filter(|grant| now.since(grant.granted_at) < HIBERNATION_DELAY)
+                {
                     busy_regions.insert(grant.leadership.region, grant.leadership);
                 }
             }
@@ -235,24 +237,24 @@ impl RequestContext<'_> {
         let limits = *leases.limits.lock();
 
         // In this order, the snapshot has the writes of all commands before `oldest_command`.
-        let oldest_command = inner.latches.unfinished_commands().start;
-        let snapshot = inner.store.try_snapshot(&self.target)?.ok()?;
-        let leadership = Target { term: Some(snapshot.term), ..self.target };
+        let oldest_command = inner.latches.unfinished_command_ids().start;
+        let snapshot = inner.store.try_snapshot(&self.region_target)?.ok()?;
+        let leadership = Target { term: Some(snapshot.term), ..self.region_target };
 
-        let mut watches = leases.watches.lock();
+        let mut watches = leases.watched_tables.lock();
         let now = inner.clock.now();
         if watches.len() >= MAX_WATCHED_TABLES && !watches.contains_key(&table) {
             return None;
         }
 
         // Watch the table, so that its writes restart the quiet period (the time without a write) and wait for leases.
-        leases.has_watches.store(true, Ordering::SeqCst);
+        leases.has_watched_tables.store(true, Ordering::SeqCst);
         let watch = watches.entry(table).or_default();
         watch.last_request_at = now;
-        let period = watch.quiet_period.get_or_insert_with(|| QuietPeriod {
+        let period = watch.write_free_period.get_or_insert_with(|| WriteFreePeriod {
             start: now,
-            first_command_id: inner.latches.unfinished_commands().end,
-            grants: BTreeMap::new(),
+            first_command_id: inner.latches.unfinished_command_ids().end,
+            grants_by_region: BTreeMap::new(),
         });
         // The table must have been quiet for long enough, and every command from before that time must have ended.
         if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command_id {
@@ -261,9 +263,9 @@ impl RequestContext<'_> {
 
         // Check again under the mutex, so that the handover after a leader transfer cannot miss this lease.
         inner.store.leased(&leadership)?;
-        let previous = period.grants.get(&leadership.region).filter(|grant| grant.leadership == leadership);
+        let previous = period.grants_by_region.get(&leadership.region).filter(|grant| grant.leadership == leadership);
         let read_index = previous.map_or(snapshot.applied, |grant| grant.read_index);
-        period.grants.insert(leadership.region, Grant { leadership, read_index, granted_at: now });
+        period.grants_by_region.insert(leadership.region, ReadLeaseGrant { leadership, read_index, granted_at: now });
         watch.leases_end = Some(now + LEASE_WITH_DRIFT);
         Some(read_index.0)
     }
@@ -271,12 +273,12 @@ impl RequestContext<'_> {
     /// Waits until this store has no read lease on the tables of `keys`. The caller must hold a latch guard, and none
     /// is granted while it does.
     pub(in crate::service) async fn wait_for_read_leases(&self, keys: &[Bytes]) -> Result<(), RegionError> {
-        self.wait_for_table_leases(self.inner.caches.read_leases.tables_of(keys)).await
+        self.wait_for_table_leases(self.inner.caches.read_leases.watched_tables_of_keys(keys)).await
     }
 
     /// Like [`Self::wait_for_read_leases`], for all tables in `range`.
     pub(in crate::service) async fn wait_for_read_leases_in(&self, range: &KeyRange) -> Result<(), RegionError> {
-        self.wait_for_table_leases(self.inner.caches.read_leases.tables_in(range)).await
+        self.wait_for_table_leases(self.inner.caches.read_leases.watched_tables_in_range(range)).await
     }
 
     /// Stops new read leases on `tables`, and waits until the granted ones have ended.
@@ -288,18 +290,18 @@ impl RequestContext<'_> {
             }
             // A timer may round a very short pause down to none.
             let timer = self.inner.clock.sleep(remaining.max(Duration::from_millis(1)));
-            self.before_deadline("waiting for read leases", timer).await?;
+            self.await_with_deadline("waiting for read leases", timer).await?;
         }
     }
 
     /// Stops the leases in `range` for a write that must not wait, because it holds all latches. Fails with
     /// `ServerBusy` while a lease of this or an earlier leader may be in use.
-    pub(in crate::service) fn check_read_leases(
+    pub(in crate::service) fn refuse_if_read_leased(
         &self,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
     ) -> Result<(), RegionError> {
-        let remaining = self.inner.stop_read_leases(&self.inner.caches.read_leases.tables_in(range));
+        let remaining = self.inner.stop_read_leases(&self.inner.caches.read_leases.watched_tables_in_range(range));
         if remaining.is_zero() && !self.is_in_grace_period(snapshot) {
             return Ok(());
         }

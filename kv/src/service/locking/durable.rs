@@ -34,7 +34,7 @@ pub(in crate::service) struct DurableLockRegions {
     /// Whether `regions` has any. It usually has none, which lets requests skip its lock.
     has_regions: AtomicBool,
     /// The period in which each region's locks were last scanned.
-    scans: RwLock<BTreeMap<RegionId, LeadershipPeriod>>,
+    scanned_period_by_region: RwLock<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 impl DurableLockRegions {
@@ -51,21 +51,21 @@ impl DurableLockRegions {
 
 impl RequestContext<'_> {
     /// Finds out whether earlier leaders have left durable row locks in the region, unless that is known.
-    pub(in crate::service) fn look_for_durable_locks(&self, snapshot: &RegionSnapshot) {
+    pub(in crate::service) fn detect_durable_locks(&self, snapshot: &RegionSnapshot) {
         let durable = &self.inner.row_locks.durable_lock_regions;
         let region = &snapshot.region;
         let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
-        if durable.scans.read().get(&region.id) == Some(&period)
+        if durable.scanned_period_by_region.read().get(&region.id) == Some(&period)
             || self.inner.planted_bug.has(Planted::ForgetDurableLocks)
         {
             return;
         }
 
         // If the scan fails, assume that there are locks. That only costs seeks.
-        if self.reader(snapshot).has_durable_locks(&region.range).unwrap_or(true) {
+        if self.mvcc_reader(snapshot).has_durable_locks(&region.range).unwrap_or(true) {
             durable.insert(region.id);
         }
-        durable.scans.write().insert(region.id, period);
+        durable.scanned_period_by_region.write().insert(region.id, period);
     }
 
     /// Returns the first of `rows` that has a durable row lock in conflict with `mode`, and that lock.
@@ -74,7 +74,7 @@ impl RequestContext<'_> {
         rows: &[Bytes],
         mode: RowLockMode,
     ) -> Result<Option<(Bytes, Lock)>, MvccError> {
-        if !self.inner.row_locks.durable_lock_regions.contains(self.target.region) {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.region_target.region) {
             return Ok(None);
         }
 
@@ -90,8 +90,8 @@ impl RequestContext<'_> {
 
     /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read,
     /// returns timestamp zero, an unknown transaction.
-    pub(in crate::service) fn durable_blocker(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
-        if !self.inner.row_locks.durable_lock_regions.contains(self.target.region) {
+    pub(in crate::service) fn durable_lock_owner(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.region_target.region) {
             return None;
         }
         let snapshot = self.inner.store.engine_snapshot();
@@ -111,7 +111,7 @@ impl RequestContext<'_> {
 
         // As after the release of a lock in memory, the next writer of a row must commit after its holder.
         for row in &rows {
-            self.inner.concurrency.newest_reads().record_read(row);
+            self.inner.concurrency.newest_read_tracker().record_read(row);
         }
         request.keys.extend(rows);
         request.keys.sort();

@@ -37,54 +37,54 @@ const SLOW_PREWRITE_THRESHOLD: Duration = Duration::from_millis(20);
 pub(super) struct RecentWriteGuard {
     store: Arc<dyn RegionStore>,
     caches: Arc<Caches>,
-    target: Target,
+    region_target: Target,
     keys: Option<WriteKeys>,
 }
 
 impl Drop for RecentWriteGuard {
     fn drop(&mut self) {
         let mut writes = self.caches.recent_writes.lock();
-        let region = self.target.region;
+        let region = self.region_target.region;
         // If the keys are unknown or the term has changed, any key of the region counts as written.
-        match (self.keys.take(), self.store.applied(&self.target)) {
-            (Some(keys), Some((view, index))) if Some(view.term) == self.target.term => {
+        match (self.keys.take(), self.store.applied(&self.region_target)) {
+            (Some(keys), Some((view, index))) if Some(view.term) == self.region_target.term => {
                 writes.record(region, view.term, index, keys);
             }
-            _ => writes.record_unlisted(region),
+            _ => writes.record_write_of_unknown_keys(region),
         }
     }
 }
 
 /// The spans that a statement has read in one region, and the state of the replica that it has read.
-struct ReadSet<'a> {
+struct RegionReadSet<'a> {
     context: RequestContext<'a>,
-    replica: FollowerProgress,
+    follower_progress: FollowerProgress,
     spans: Vec<KeyRange>,
 }
 
 impl<'a> RequestContext<'a> {
     /// Returns the guard of a write of the sorted `keys`, or with `None` of any keys.
-    pub(super) fn recent_write(&self, snapshot: &RegionSnapshot, keys: Option<&[Bytes]>) -> RecentWriteGuard {
+    pub(super) fn recent_write_guard(&self, snapshot: &RegionSnapshot, keys: Option<&[Bytes]>) -> RecentWriteGuard {
         RecentWriteGuard {
             store: Arc::clone(&self.inner.store),
             caches: Arc::clone(&self.inner.caches),
-            target: Target { term: Some(snapshot.term), ..self.target },
+            region_target: Target { term: Some(snapshot.term), ..self.region_target },
             keys: keys.and_then(WriteKeys::new),
         }
     }
 
     /// Lets the replica on `caller` apply a slow prewrite before the session's next statement. Returns the index that
     /// it will reach, or 0 if nothing was sent.
-    pub(super) fn push_commit_index(&self, caller: StoreId, started_at: Instant) -> u64 {
+    pub(super) fn send_commit_index_to_caller(&self, caller: StoreId, started_at: Instant) -> u64 {
         if self.inner.clock.now().since(started_at) < SLOW_PREWRITE_THRESHOLD {
             return 0;
         }
-        let Some((view, index)) = self.inner.store.applied(&self.target) else { return 0 };
+        let Some((view, index)) = self.inner.store.applied(&self.region_target) else { return 0 };
         if view.peer.store == caller || view.region.peer_on(caller).is_none() {
             return 0;
         }
 
-        self.inner.store.send_commit_index(caller, vec![self.target.region]);
+        self.inner.store.send_commit_index(caller, vec![self.region_target.region]);
         index.0
     }
 
@@ -107,10 +107,11 @@ impl<'a> RequestContext<'a> {
         }
 
         // Refuse early what would fail anyway, so that the caller has no locks to release.
-        let reads: Vec<ReadSet<'_>> = reads.into_iter().map(|reads| self.read_set(reads)).collect::<Option<_>>()?;
+        let reads: Vec<RegionReadSet<'_>> =
+            reads.into_iter().map(|reads| self.decode_read_set(reads)).collect::<Option<_>>()?;
         if reads.len().max(locks.len()) > MAX_BARRIER_REGIONS
-            || !reads.iter().all(ReadSet::is_current)
-            || !locks.iter().all(|locks| self.are_rows_free(locks) == Some(true))
+            || !reads.iter().all(RegionReadSet::is_current)
+            || !locks.iter().all(|locks| self.are_rows_lockable(locks) == Some(true))
         {
             return None;
         }
@@ -129,21 +130,26 @@ impl<'a> RequestContext<'a> {
 
     fn context_for_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
         let target = Target { region: RegionId(region), epoch: epoch?.into(), term: None };
-        (target.region != PD_REGION).then_some(RequestContext { target, ..*self })
+        (target.region != PD_REGION).then_some(RequestContext { region_target: target, ..*self })
     }
 
-    fn read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<ReadSet<'a>> {
+    fn decode_read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<RegionReadSet<'a>> {
         let replica = replica?;
         let spans = spans.into_iter().map(KeyRange::from).collect();
-        Some(ReadSet { context: self.context_for_region(replica.region_id, replica.epoch)?, replica, spans })
+        Some(RegionReadSet {
+            context: self.context_for_region(replica.region_id, replica.epoch)?,
+            follower_progress: replica,
+            spans,
+        })
     }
 
     /// Returns whether no other transaction's row lock conflicts with `locks`, or `None` if the region is not here.
-    fn are_rows_free(&self, locks: &RegionLocks) -> Option<bool> {
-        let (view, _) = self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.target)?;
+    fn are_rows_lockable(&self, locks: &RegionLocks) -> Option<bool> {
+        let (view, _) =
+            self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.region_target)?;
         let request = locks.request.as_ref()?;
         let scope = LockScope { region: view.region.id, term: view.term };
-        let blocker = |key| self.inner.row_locks.blocker(key, Timestamp(request.start_ts), request.mode(), scope);
+        let blocker = |key| self.inner.row_locks.blocking_txn(key, Timestamp(request.start_ts), request.mode(), scope);
         Some(request.keys.iter().all(|key| blocker(key).is_none()))
     }
 
@@ -158,27 +164,28 @@ impl<'a> RequestContext<'a> {
     }
 }
 
-impl ReadSet<'_> {
+impl RegionReadSet<'_> {
     /// Returns whether this store is the leader, and the reads are current. `witness` may confirm a hibernating leader.
     async fn validate(&self, witness: Option<StoreId>) -> bool {
-        let RequestContext { inner, target, .. } = &self.context;
+        let RequestContext { inner, region_target: target, .. } = &self.context;
         let is_leader = inner.store.leased(target).is_some()
-            || witness.is_some_and(|witness| inner.is_confirmed_by(witness, &self.replica, target))
+            || witness
+                .is_some_and(|witness| inner.is_leadership_confirmed_by(witness, &self.follower_progress, target))
             || self.context.snapshot().await.is_ok();
         is_leader && self.is_current()
     }
 
     /// Returns whether no write of the spans is in flight, or was applied after the index of the caller's replica.
     fn is_current(&self) -> bool {
-        let RequestContext { inner, target, .. } = &self.context;
-        let index = LogIndex(self.replica.applied_index);
+        let RequestContext { inner, region_target: target, .. } = &self.context;
+        let index = LogIndex(self.follower_progress.applied_index);
         // Look at the writes in flight first. One that leaves the flight meanwhile is then among the recent writes.
         let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());
 
         let Some((view, applied)) = inner.store.applied(target) else { return false };
         let is_unchanged = applied <= index
-            || inner.caches.recent_writes.lock().is_unchanged(target.region, view.term, index, &self.spans)
+            || inner.caches.recent_writes.lock().are_spans_unchanged(target.region, view.term, index, &self.spans)
             || inner.planted_bug.has(Planted::IgnoreRecentWrites);
-        is_idle && is_unchanged && view.term.0 == self.replica.term
+        is_idle && is_unchanged && view.term.0 == self.follower_progress.term
     }
 }

@@ -9,15 +9,15 @@ use bytes::Bytes;
 use proto::{KeyRange, LogIndex, RegionId, Term};
 
 /// The memory of the list in bytes, about: the keys of the last few thousand short transactions.
-const MAX_BYTES: usize = 512 << 10;
+const MAX_RECENT_WRITES_BYTES: usize = 512 << 10;
 /// A write whose keys take more memory than this is not listed.
-const MAX_WRITE_BYTES: usize = MAX_BYTES / 16;
+const MAX_WRITE_BYTES: usize = MAX_RECENT_WRITES_BYTES / 16;
 
 /// The sorted keys of one write. They are copies, so that they do not keep their request in memory.
 pub(in crate::service) struct WriteKeys(Vec<Bytes>);
 
 fn memory_bytes(keys: &[Bytes]) -> usize {
-    size_of::<Write>() + keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
+    size_of::<RecentWrite>() + keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
 }
 
 impl WriteKeys {
@@ -35,65 +35,77 @@ impl WriteKeys {
     }
 }
 
-struct Write {
+struct RecentWrite {
     region: RegionId,
     /// An index at or after that of the write's log entry.
-    index: LogIndex,
+    log_index: LogIndex,
     keys: WriteKeys,
 }
 
-/// The part of a region's log whose writes are all listed: the entries of `term` after `start`. None lies after `end`.
-struct Coverage {
+/// The part of a region's log whose writes are all listed: the entries of `term` after `start_index`. None lies after
+/// `end_index`.
+struct TrackedLogRange {
     term: Term,
-    start: LogIndex,
-    end: LogIndex,
+    start_index: LogIndex,
+    end_index: LogIndex,
 }
 
 /// A store's recent writes, oldest first.
 #[derive(Default)]
 pub(in crate::service) struct RecentWrites {
-    writes: VecDeque<Write>,
+    writes: VecDeque<RecentWrite>,
     bytes: usize,
-    regions: BTreeMap<RegionId, Coverage>,
+    log_range_by_region: BTreeMap<RegionId, TrackedLogRange>,
 }
 
 impl RecentWrites {
     /// Lists a write that was proposed in `term`. `index` is the region's applied index after the write's end.
     pub(super) fn record(&mut self, region: RegionId, term: Term, index: LogIndex, keys: WriteKeys) {
-        let start =
-            self.regions.get(&region).filter(|coverage| coverage.term == term).map_or(index, |coverage| coverage.start);
-        self.regions.insert(region, Coverage { term, start, end: index });
+        let start = self
+            .log_range_by_region
+            .get(&region)
+            .filter(|coverage| coverage.term == term)
+            .map_or(index, |coverage| coverage.start_index);
+        self.log_range_by_region.insert(region, TrackedLogRange { term, start_index: start, end_index: index });
         self.bytes += memory_bytes(&keys.0);
-        self.writes.push_back(Write { region, index, keys });
+        self.writes.push_back(RecentWrite { region, log_index: index, keys });
 
         // Evict the oldest writes. A region's coverage then starts after them.
-        while self.bytes > MAX_BYTES
-            && let Some(Write { region, index, keys }) = self.writes.pop_front()
+        while self.bytes > MAX_RECENT_WRITES_BYTES
+            && let Some(RecentWrite { region, log_index: index, keys }) = self.writes.pop_front()
         {
             self.bytes -= memory_bytes(&keys.0);
-            match self.regions.get_mut(&region) {
-                Some(coverage) if index < coverage.end => coverage.start = coverage.start.max(index),
-                _ => self.record_unlisted(region),
+            match self.log_range_by_region.get_mut(&region) {
+                Some(coverage) if index < coverage.end_index => coverage.start_index = coverage.start_index.max(index),
+                _ => self.record_write_of_unknown_keys(region),
             }
         }
     }
 
     /// Records that any key of the region may have been written up to now.
-    pub(super) fn record_unlisted(&mut self, region: RegionId) {
-        self.regions.remove(&region);
+    pub(super) fn record_write_of_unknown_keys(&mut self, region: RegionId) {
+        self.log_range_by_region.remove(&region);
     }
 
     /// Returns whether it is certain that no write after `index` has a key in `spans`. This store leads in `term`.
-    pub(super) fn is_unchanged(&self, region: RegionId, term: Term, index: LogIndex, spans: &[KeyRange]) -> bool {
-        let Some(coverage) =
-            self.regions.get(&region).filter(|coverage| coverage.term == term && coverage.start <= index)
+    pub(super) fn are_spans_unchanged(
+        &self,
+        region: RegionId,
+        term: Term,
+        index: LogIndex,
+        spans: &[KeyRange],
+    ) -> bool {
+        let Some(coverage) = self
+            .log_range_by_region
+            .get(&region)
+            .filter(|coverage| coverage.term == term && coverage.start_index <= index)
         else {
             return false;
         };
 
         let writes = self.writes.iter().rev().filter(|write| write.region == region);
-        let mut later_writes = writes.take_while(|write| write.index > index);
-        coverage.end <= index || !later_writes.any(|write| spans.iter().any(|span| write.keys.overlaps(span)))
+        let mut later_writes = writes.take_while(|write| write.log_index > index);
+        coverage.end_index <= index || !later_writes.any(|write| spans.iter().any(|span| write.keys.overlaps(span)))
     }
 }
 
@@ -106,7 +118,7 @@ mod tests {
     }
 
     fn is_unchanged(writes: &RecentWrites, term: u64, index: u64) -> bool {
-        writes.is_unchanged(RegionId(2), Term(term), LogIndex(index), &[KeyRange::new("b", "d")])
+        writes.are_spans_unchanged(RegionId(2), Term(term), LogIndex(index), &[KeyRange::new("b", "d")])
     }
 
     #[test]
@@ -127,7 +139,7 @@ mod tests {
         record(&mut writes, 2, 3, 20, "a");
         assert!(!is_unchanged(&writes, 3, 10), "another store has led in between");
 
-        writes.record_unlisted(RegionId(2));
+        writes.record_write_of_unknown_keys(RegionId(2));
         record(&mut writes, 2, 3, 30, "a");
         assert!(!is_unchanged(&writes, 3, 20));
 
@@ -138,6 +150,6 @@ mod tests {
         for index in 0..100_000 {
             record(&mut writes, 3, 1, index, "a");
         }
-        assert!(writes.bytes <= MAX_BYTES && writes.regions.len() == 1);
+        assert!(writes.bytes <= MAX_RECENT_WRITES_BYTES && writes.log_range_by_region.len() == 1);
     }
 }

@@ -51,7 +51,7 @@ use proto::{
     },
 };
 
-use super::{CommitJob, MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
+use super::{CommitParams, MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
 use crate::{
     Error, Reply,
     client::{
@@ -63,7 +63,7 @@ use crate::{
             held_locks::LockToVerify,
             resolver::{LockResolveState, TxnOutcome},
         },
-        read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+        read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
         route::{AttemptOutcome, Deadline},
         serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
         txn::{Inner, Txn},
@@ -80,21 +80,21 @@ pub(crate) struct SpillState {
     /// too.
     last_batch_number: u64,
     /// The highest generation (write sequence number) that the writes sent to the stores can have.
-    generation: u64,
+    max_spilled_generation: u64,
     /// The highest commit timestamp among the row versions that the transaction has locked and then written to the
     /// stores. It must commit above this timestamp.
     max_locked_commit_ts: Timestamp,
     /// The batch of writes that is being sent to the stores.
     batch_in_flight: Option<Arc<SpillBatch>>,
     /// Receives the result of the background task that sends `batch_in_flight`. Dropping the receiver stops the task.
-    flush: Option<Shared<oneshot::Receiver<Result<(), Error>>>>,
+    batch_result_receiver: Option<Shared<oneshot::Receiver<Result<(), Error>>>>,
 }
 
 /// One batch ("part") of spilled writes. It is resent unchanged until all its locks are written.
 #[derive(Default)]
 struct SpillBatch {
     /// Writes that were never buffered. A batch with these has nothing else.
-    sorted: Option<Arc<sorted::SortedPart>>,
+    sorted_writes: Option<Arc<sorted::SortedPart>>,
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
@@ -119,14 +119,14 @@ struct SpilledLocksGuard {
     primary: Bytes,
     /// The lowest and the highest key sent to the stores for each index, by the index's key prefix. The client does not
     /// remember the single keys, so it commits or rolls back its locks by these ranges.
-    extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
+    key_bounds_by_index: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
     /// Whether the primary lock has been written.
     is_primary_written: AtomicBool,
     /// Whether another transaction has removed the primary lock.
     is_primary_lost: AtomicBool,
     is_resolved: AtomicBool,
     /// Whether the store that answered last has asked for small requests.
-    is_paced: AtomicBool,
+    needs_small_requests: AtomicBool,
 }
 
 /// The result of sending a prewrite once.
@@ -149,7 +149,7 @@ impl SpillReadView {
         SpillReadView { txn, mark }
     }
 
-    pub(crate) fn own(&self) -> Option<OwnWrites> {
+    pub(crate) fn visible_own_writes(&self) -> Option<OwnWrites> {
         self.txn.own_writes(self.mark.generation())
     }
 }
@@ -167,13 +167,13 @@ impl SpillState {
 
     /// Returns a counter that grows whenever a batch of writes has reached the stores and is dropped from the client's
     /// memory.
-    pub(crate) fn finished_batches(&self) -> u64 {
+    pub(crate) fn finished_batch_count(&self) -> u64 {
         self.last_batch_number - u64::from(self.batch_in_flight.is_some())
     }
 
     /// Returns whether keys of `range` may have been spilled.
     pub(crate) fn may_overlap(&self, range: &KeyRange) -> bool {
-        let extents = self.locks_guard.extents.lock();
+        let extents = self.locks_guard.key_bounds_by_index.lock();
         extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
     }
 
@@ -199,7 +199,7 @@ impl Txn {
     /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If it is
     /// unchanged between two calls, all writes made in between are still in memory.
     pub fn spill_count(&self) -> u64 {
-        self.inner.state.lock().spill_state.as_ref().map_or(0, SpillState::finished_batches)
+        self.inner.state.lock().spill_state.as_ref().map_or(0, SpillState::finished_batch_count)
     }
 
     /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
@@ -208,11 +208,11 @@ impl Txn {
         let (Some(spilled), Some(low), Some(high)) = (&state.spill_state, keys.first(), keys.last()) else {
             return false;
         };
-        spilled.locks_guard.extents.lock().values().any(|(first, last)| last >= low && first <= high)
+        spilled.locks_guard.key_bounds_by_index.lock().values().any(|(first, last)| last >= low && first <= high)
     }
 
     pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
-        self.inner.own_writes(self.generation())
+        self.inner.own_writes(self.visible_write_generation())
     }
 
     /// Spills the buffered writes to the stores if they exceed the memory limits. Call it regularly during large
@@ -258,7 +258,7 @@ impl Txn {
     /// - If too many shared locks remain, they are upgraded to exclusive ones and written to the stores too.
     ///
     /// Fails with [`Error::TooLarge`] if that is not enough, because other transactions share the rows.
-    pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
+    pub(crate) async fn spill_or_pack_row_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let lock_count = || self.state().map(|state| state.locks.len());
         if lock_count()? <= limit {
@@ -287,7 +287,7 @@ impl Txn {
         Box::pin(async move {
             self.inner.state.lock().forbid_speculation()?;
             let _spill_permit = self.inner.spill_mutex.lock().await;
-            while self.advance_batch().await?.is_some() {}
+            while self.begin_next_spill_batch().await?.is_some() {}
             Ok(())
         })
     }
@@ -295,15 +295,15 @@ impl Txn {
     /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
     async fn spill_in_background(&self) -> Result<(), Error> {
         let _spill_permit = self.inner.spill_mutex.lock().await;
-        let Some(batch) = self.advance_batch().await? else { return Ok(()) };
-        self.send_in_background(batch)
+        let Some(batch) = self.begin_next_spill_batch().await? else { return Ok(()) };
+        self.prewrite_in_background(batch)
     }
 
-    /// Prewrites `batch` in a background task. `finish_batch` collects the result.
-    fn send_in_background(&self, (batch, locks_guard): InFlightSpill) -> Result<(), Error> {
+    /// Prewrites `batch` in a background task. `finish_spill_batch` collects the result.
+    fn prewrite_in_background(&self, (batch, locks_guard): InFlightSpill) -> Result<(), Error> {
         let (mut sender, receiver) = oneshot::channel();
         if let Some(spilled) = &mut self.state()?.spill_state {
-            spilled.flush = Some(receiver.shared());
+            spilled.batch_result_receiver = Some(receiver.shared());
         }
 
         // The task stops early if the transaction ends, which drops the receiver.
@@ -320,22 +320,22 @@ impl Txn {
 
     /// Waits until the previous batch of writes has reached the stores, then turns the write buffer into the next
     /// batch. An error ends the transaction.
-    async fn advance_batch(&self) -> Result<Option<InFlightSpill>, Error> {
-        self.finish_batch().await?;
+    async fn begin_next_spill_batch(&self) -> Result<Option<InFlightSpill>, Error> {
+        self.finish_spill_batch().await?;
         // Index entries ("covered" keys) rely on their rows' conflict checks. A new timestamp for their own check keeps
         // the earlier commits of other transactions from conflicting with them.
-        let has_covered = self.state()?.buffer.has_covered();
+        let has_covered = self.state()?.buffer.has_covered_writes();
         let covered_check_ts = if has_covered {
             self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?
         } else {
             self.inner.start_ts
         };
-        self.prepare_batch(covered_check_ts)
+        self.prepare_spill_batch(covered_check_ts)
     }
 
     /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty.
     /// `covered_check_ts` is the timestamp of the write conflict check for index entries (`Txn::put_covered`).
-    fn prepare_batch(&self, covered_check_ts: Timestamp) -> Result<Option<InFlightSpill>, Error> {
+    fn prepare_spill_batch(&self, covered_check_ts: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
 
@@ -362,7 +362,7 @@ impl Txn {
             Some(spilled) => spilled,
             none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
-        spilled.locks_guard.add_keys(mutations.iter().map(|mutation| &mutation.key[..]));
+        spilled.locks_guard.record_spilled_keys(mutations.iter().map(|mutation| &mutation.key[..]));
 
         // A locked row conflicts only with versions newer than the one seen under its lock. A `seen_ts` of zero would
         // mean `start_ts`, so 1 stands for no version.
@@ -374,15 +374,15 @@ impl Txn {
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
             locked_keys.push(key.clone());
-            if state.guarded_keys.remove(key) || state.verifies_locks_on_spill {
+            if state.lock_verified_keys.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }
 
         // The conflict check of such a write also covers the read of its key.
-        if let Some(reads) = &mut state.reads {
+        if let Some(reads) = &mut state.tracked_reads {
             for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= self.inner.start_ts.0) {
-                reads.forget(&mutation.key);
+                reads.remove_key(&mutation.key);
             }
         }
 
@@ -395,9 +395,9 @@ impl Txn {
 
     /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
     /// background task is sending the batch, this call sends it. An error ends the transaction.
-    async fn finish_batch(&self) -> Result<(), Error> {
+    async fn finish_spill_batch(&self) -> Result<(), Error> {
         let (batch, locks_guard, flush) = match &mut self.state()?.spill_state {
-            Some(SpillState { locks_guard, batch_in_flight: Some(batch), flush, .. }) => {
+            Some(SpillState { locks_guard, batch_in_flight: Some(batch), batch_result_receiver: flush, .. }) => {
                 (batch.clone(), locks_guard.clone(), flush.clone())
             }
             _ => return Ok(()),
@@ -417,7 +417,7 @@ impl Txn {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spill_state {
                 spilled.batch_in_flight = None;
-                spilled.flush = None;
+                spilled.batch_result_receiver = None;
             }
             state.locks.take_keys(&batch.locked_keys)
         };
@@ -429,9 +429,9 @@ impl Txn {
     pub(crate) async fn roll_back_spilled(&self, keep: u64) -> Result<(), Error> {
         let _spill_permit = self.inner.spill_mutex.lock().await;
         // Finish the spill in progress first, or its writes could arrive after the rollback.
-        self.finish_batch().await?;
+        self.finish_spill_batch().await?;
         let Some((locks_guard, batch_number)) = self.prepare_spill_rollback(keep)? else { return Ok(()) };
-        locks_guard.drop_generations(keep, batch_number).await.inspect_err(|_| self.rollback())
+        locks_guard.roll_back_to_generation(keep, batch_number).await.inspect_err(|_| self.rollback())
     }
 
     /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
@@ -439,7 +439,7 @@ impl Txn {
     /// `None` if no later write was sent.
     fn prepare_spill_rollback(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
-        let Some(spilled) = state.spill_state.as_mut().filter(|spilled| spilled.generation > keep) else {
+        let Some(spilled) = state.spill_state.as_mut().filter(|spilled| spilled.max_spilled_generation > keep) else {
             return Ok(None);
         };
 
@@ -466,8 +466,8 @@ impl Txn {
 
             // The conflict tracker needs the written keys, of which the client only knows one range for each index.
             if let Some(tracked) = &mut tracked {
-                for (first, last) in locks_guard.extents.lock().values() {
-                    tracked.spilled_writes.add(&KeyRange::new(first.clone(), prefix_range(last).end));
+                for (first, last) in locks_guard.key_bounds_by_index.lock().values() {
+                    tracked.spilled_write_spans.add(&KeyRange::new(first.clone(), prefix_range(last).end));
                 }
             }
 
@@ -478,8 +478,8 @@ impl Txn {
                 ..SerializableReads::new(self, tracked, &[], &unwritten_locks)
             };
             let primary = vec![Mutation { key: locks_guard.primary.clone(), ..Mutation::default() }];
-            let job = self.commit_job(primary, unwritten_locks, reads, floor.max(max_locked_commit_ts), options);
-            let commit_ts = commit::run(CommitJob { spilled: true, ..job }).await?;
+            let job = self.commit_params(primary, unwritten_locks, reads, floor.max(max_locked_commit_ts), options);
+            let commit_ts = commit::run(CommitParams { has_spilled: true, ..job }).await?;
 
             // The outcome is known, so the guard need not ask the primary when it is dropped.
             locks_guard.is_resolved.store(true, Ordering::SeqCst);
@@ -493,7 +493,7 @@ impl SpillState {
     /// Numbers `batch`, whose writes have at most this `generation`, and makes it the batch in flight.
     fn begin_batch(&mut self, generation: u64, batch: SpillBatch) -> InFlightSpill {
         self.last_batch_number += 1;
-        self.generation = generation;
+        self.max_spilled_generation = generation;
         let batch = Arc::new(SpillBatch { number: self.last_batch_number, ..batch });
         (self.batch_in_flight.insert(batch).clone(), self.locks_guard.clone())
     }
@@ -508,11 +508,11 @@ impl SpillState {
             started_at: txn.inner.started_at,
             spilled_key_count: AtomicUsize::new(0),
             primary: primary.clone(),
-            extents: Mutex::default(),
+            key_bounds_by_index: Mutex::default(),
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(false),
             is_resolved: AtomicBool::new(false),
-            is_paced: AtomicBool::new(false),
+            needs_small_requests: AtomicBool::new(false),
         });
 
         // The task must not keep the guard alive, whose drop ends the transaction.
@@ -531,22 +531,23 @@ impl SpillState {
         SpillState {
             locks_guard,
             last_batch_number: 0,
-            generation: 0,
+            max_spilled_generation: 0,
             max_locked_commit_ts: Timestamp::ZERO,
             batch_in_flight: None,
-            flush: None,
+            batch_result_receiver: None,
         }
     }
 }
 
 impl SpilledLocksGuard {
-    /// Counts the sorted `keys`, and widens the per-index key ranges in `extents` so that they include them.
-    fn add_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+    /// Counts the sorted `keys`, and widens the per-index key ranges in `key_bounds_by_index` so that they include
+    /// them.
+    fn record_spilled_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         fn index_prefix_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
             key.first_chunk()
         }
 
-        let mut extents = self.extents.lock();
+        let mut extents = self.key_bounds_by_index.lock();
         let mut keys = keys.peekable();
         let mut count = 0;
         while let Some(low) = keys.next() {
@@ -588,14 +589,18 @@ impl SpilledLocksGuard {
     }
 
     /// Returns key ranges that cover all spilled locks, one for each index.
-    fn ranges(&self) -> Vec<KeyRange> {
+    fn spilled_ranges(&self) -> Vec<KeyRange> {
         let successor = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), successor(last))).collect()
+        self.key_bounds_by_index
+            .lock()
+            .values()
+            .map(|(first, last)| KeyRange::new(first.clone(), successor(last)))
+            .collect()
     }
 
     /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
     async fn prewrite_batch(&self, batch: &SpillBatch) -> Result<(), Error> {
-        if let Some(sorted) = &batch.sorted {
+        if let Some(sorted) = &batch.sorted_writes {
             return self.prewrite_sorted(batch, sorted).await;
         }
 
@@ -617,7 +622,7 @@ impl SpilledLocksGuard {
         if batch.locks_to_verify.is_empty() {
             return Ok(());
         }
-        self.client.check_rows(self.start_ts, batch.locks_to_verify.clone(), self.client.deadline()).await
+        self.client.verify_row_locks(self.start_ts, batch.locks_to_verify.clone(), self.client.deadline()).await
     }
 
     /// Prewrites `mutations`, a sorted slice of `batch`, with one request for each region.
@@ -642,7 +647,9 @@ impl SpilledLocksGuard {
                     backoff = Backoff::ROUTING;
                     deadline = client.deadline();
                 }
-                Some(KeyErrorClass::Locked(lock)) => client.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => {
+                    client.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?
+                }
                 // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
                 // conflict.
                 Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
@@ -670,39 +677,39 @@ impl SpilledLocksGuard {
             *deadline = client.renew_deadline(*deadline, &attempt, backoff);
         }
 
-        let Some(reply) = client.finish_attempt(attempt, backoff, *deadline).await? else {
+        let Some(reply) = client.reply_or_back_off(attempt, backoff, *deadline).await? else {
             return Ok(PrewriteAttempt::Retry { is_lost });
         };
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-            return Err(wrong_answer("prewrite"));
+            return Err(unexpected_response_error("prewrite"));
         };
         // A store that also serves short transactions asks for smaller requests.
-        self.is_paced.store(response.is_paced, Ordering::Relaxed);
+        self.needs_small_requests.store(response.is_paced, Ordering::Relaxed);
         Ok(PrewriteAttempt::Answered(response))
     }
 
     /// Undoes the spilled writes of the generations after `keep`. The request has the batch number `spill`.
-    async fn drop_generations(&self, keep: u64, spill: u64) -> Result<(), Error> {
+    async fn roll_back_to_generation(&self, keep: u64, spill: u64) -> Result<(), Error> {
         let request = |range| {
             Body::DropGenerations(DropGenerationsRequest { start_ts: self.start_ts.0, keep, spill, range: Some(range) })
         };
         self.client
-            .send_for_each_range(self.ranges(), request, |reply| match reply.response.body {
+            .send_for_each_range(self.spilled_ranges(), request, |reply| match reply.response.body {
                 Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
-                _ => Err(wrong_answer("dropping of generations")),
+                _ => Err(unexpected_response_error("dropping of generations")),
             })
             .await
     }
 
     /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero.
-    async fn resolve(&self, commit_ts: Timestamp) -> Result<(), Error> {
-        self.client.resolve_ranges(self.ranges(), self.start_ts, commit_ts).await
+    async fn resolve_locks(&self, commit_ts: Timestamp) -> Result<(), Error> {
+        self.client.resolve_locks_in_ranges(self.spilled_ranges(), self.start_ts, commit_ts).await
     }
 
     fn resolve_in_background(self: Arc<Self>, commit_ts: Timestamp) {
         let spawn = self.client.inner.spawner.clone();
         let task = async move {
-            if let Err(error) = self.resolve(commit_ts).await {
+            if let Err(error) = self.resolve_locks(commit_ts).await {
                 // A transaction that runs into the remaining locks will check the primary, and resolve them.
                 tracing::info!(start_ts = %self.start_ts, %error, "locks are left to be resolved");
             }
@@ -745,7 +752,7 @@ impl SpilledLocksGuard {
 
 impl Client {
     /// Commits a transaction's locks in `ranges` at `commit_ts`, or rolls them back if `commit_ts` is zero.
-    async fn resolve_ranges(
+    async fn resolve_locks_in_ranges(
         &self,
         ranges: Vec<KeyRange>,
         start_ts: Timestamp,
@@ -761,7 +768,7 @@ impl Client {
         };
         self.send_for_each_range(ranges, request, |reply| match reply.response.body {
             Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
-            _ => Err(wrong_answer("resolve")),
+            _ => Err(unexpected_response_error("resolve")),
         })
         .await
     }
@@ -781,7 +788,8 @@ impl Client {
                 let deadline = self.deadline();
                 let body = |part: KeyRange| request((&part).into());
                 let reverse = false;
-                let (part, reply) = self.call_clipped(&rest, reverse, ReadSource::Leader, deadline, body).await?;
+                let (part, reply) =
+                    self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, deadline, body).await?;
 
                 let (error, resume_key) = answer(reply)?;
                 if let Some(error) = error {
@@ -814,11 +822,11 @@ impl Drop for SpilledLocksGuard {
             started_at: self.started_at,
             spilled_key_count: AtomicUsize::new(0),
             primary: self.primary.clone(),
-            extents: Mutex::new(std::mem::take(&mut self.extents.lock())),
+            key_bounds_by_index: Mutex::new(std::mem::take(&mut self.key_bounds_by_index.lock())),
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(true),
             is_resolved: AtomicBool::new(true),
-            is_paced: AtomicBool::new(false),
+            needs_small_requests: AtomicBool::new(false),
         };
 
         let spawn = self.client.inner.spawner.clone();
@@ -826,8 +834,8 @@ impl Drop for SpilledLocksGuard {
             // The primary comes first: a commit whose answer was lost may have succeeded.
             let outcome = guard.client.roll_back_primary(&guard.primary, guard.start_ts, guard.client.deadline()).await;
             let result = match outcome {
-                Ok(TxnOutcome::Committed(commit_ts)) => guard.resolve(commit_ts).await,
-                Ok(_) => guard.resolve(Timestamp::ZERO).await,
+                Ok(TxnOutcome::Committed(commit_ts)) => guard.resolve_locks(commit_ts).await,
+                Ok(_) => guard.resolve_locks(Timestamp::ZERO).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = result {

@@ -32,7 +32,7 @@ use crate::{
         buffer::NEWEST_GENERATION,
         commit::SerializableReads,
         locks::resolver::TxnOutcome,
-        read::{unexpected_key_error, wrong_answer},
+        read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
         serializable::{read_set::prefix_range, validate::ValidationParams},
     },
@@ -82,7 +82,7 @@ pub enum PreparedState {
 /// A transaction whose locks are stored, but still expire. Dropping it rolls it back.
 pub struct PreparingTxn {
     prepared: PreparedTxn,
-    spilled: SpillState,
+    spill_state: SpillState,
     reads: SerializableReads,
 }
 
@@ -92,7 +92,7 @@ impl Txn {
         let state = self.inner.state.lock();
         let everything = KeyRange::default();
         let buffered = state.buffer.range(&everything, NEWEST_GENERATION).map(|(key, _)| prefix_range(&key));
-        buffered.chain(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())).collect()
+        buffered.chain(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.spilled_ranges())).collect()
     }
 
     /// Stores all writes and row locks, and also locks the key `name`. The transaction has ended, whatever the result.
@@ -100,7 +100,7 @@ impl Txn {
     /// Fails like a commit, and with [`Error::TooLarge`] if shared row locks were so many that they were packed.
     pub fn begin_prepare(&self, name: Bytes) -> BoxFuture<'_, Result<PreparingTxn, Error>> {
         Box::pin(async move {
-            let preparing = self.store_locks(name).await;
+            let preparing = self.persist_writes_and_locks(name).await;
             self.rollback();
             preparing
         })
@@ -108,27 +108,27 @@ impl Txn {
 
     /// Writes the transaction's buffered writes, its row locks and a lock on the key `name` to the stores, so that they
     /// outlive this client.
-    async fn store_locks(&self, name: Bytes) -> Result<PreparingTxn, Error> {
+    async fn persist_writes_and_locks(&self, name: Bytes) -> Result<PreparingTxn, Error> {
         if self.write_count() == 0 {
             // A serializable transaction without writes keeps the position of its snapshot, and ends here.
             let mut state = self.state()?;
-            if let Some(reads) = state.reads.take() {
-                reads.add_locked(state.locks.locked_keys());
+            if let Some(reads) = state.tracked_reads.take() {
+                reads.add_locked_rows(state.locks.locked_keys());
             }
         }
 
         self.lock(name)?;
         // The ranges come first, because the spill leaves only one range for each index.
-        let lock_ranges = self.lock_ranges().await?;
+        let lock_ranges = self.locked_key_ranges().await?;
         self.spill().await?;
         // The remaining row locks exist only in their leaders' memory, and must survive a restart too.
-        if let Some((batch, guard)) = self.begin_durable_row_locks()? {
+        if let Some((batch, guard)) = self.begin_durable_lock_batch()? {
             guard.prewrite_batch(&batch).await?;
         }
 
         let (spilled, tracked) = {
             let mut state = self.state()?;
-            (state.spill_state.take().ok_or(Error::Aborted)?, state.reads.take())
+            (state.spill_state.take().ok_or(Error::Aborted)?, state.tracked_reads.take())
         };
         let is_serializable = tracked.is_some();
         // No read is exempt from the validation, so the written and locked keys are not passed.
@@ -140,18 +140,18 @@ impl Txn {
             lock_ranges,
             reads: is_serializable.then(|| reads.spans.clone()),
         };
-        Ok(PreparingTxn { prepared, spilled, reads })
+        Ok(PreparingTxn { prepared, spill_state: spilled, reads })
     }
 
     /// Returns ranges that cover the written and the locked keys. Keys in memory get one range for each region, so that
     /// the regions between them are left alone.
-    async fn lock_ranges(&self) -> Result<Vec<KeyRange>, Error> {
+    async fn locked_key_ranges(&self) -> Result<Vec<KeyRange>, Error> {
         let (mut keys, mut ranges) = {
             let state = self.state()?;
             let everything = KeyRange::default();
             let written = state.buffer.range(&everything, NEWEST_GENERATION).map(|(key, _)| key);
             let keys = Vec::from_iter(written.chain(state.locks.locked_keys().cloned()));
-            (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())))
+            (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.spilled_ranges())))
         };
 
         keys.sort_unstable();
@@ -164,28 +164,28 @@ impl Txn {
     }
 
     /// Returns the batch that makes the remaining row locks durable, if there are any. All writes must be spilled.
-    fn begin_durable_row_locks(&self) -> Result<Option<InFlightSpill>, Error> {
+    fn begin_durable_lock_batch(&self) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
         let locks = &state.locks;
         let rows = Vec::from_iter(locks.locked_keys());
         // An anchor stands for many merged shared locks. Their keys are no longer known here, so they cannot be stored.
-        if rows.iter().any(|row| locks.is_anchor(row)) {
+        if rows.iter().any(|row| locks.is_pack_anchor(row)) {
             let limit = self.inner.client.inner.config.spill_rows;
             return Err(Error::TooLarge(format!("a prepared transaction has at most {limit} shared row locks")));
         }
 
         let Some(spilled) = state.spill_state.as_mut().filter(|_| !rows.is_empty()) else { return Ok(None) };
-        let mutation = |row: &&Bytes| Some(durable_row_lock::mutation(Bytes::clone(row), locks.mode(row)?));
+        let mutation = |row: &&Bytes| Some(durable_row_lock::lock_mutation(Bytes::clone(row), locks.mode(row)?));
         let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
         // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
         let stored_keys =
-            mutations.iter().map(|write| durable_row_lock::key(&write.key, &write.value, self.start_ts()));
+            mutations.iter().map(|write| durable_row_lock::record_key(&write.key, &write.value, self.start_ts()));
         let stored_keys = Vec::from_iter(stored_keys);
-        spilled.locks_guard.add_keys(stored_keys.iter().map(|key| &key[..]));
+        spilled.locks_guard.record_spilled_keys(stored_keys.iter().map(|key| &key[..]));
 
         let locks_to_verify = Vec::from_iter(rows.iter().map(|row| locks.lock_to_verify(row)));
-        let generation = spilled.generation;
+        let generation = spilled.max_spilled_generation;
         Ok(Some(spilled.begin_batch(generation, SpillBatch { mutations, locks_to_verify, ..SpillBatch::default() })))
     }
 }
@@ -201,7 +201,7 @@ impl PreparingTxn {
     /// prepared, and after any other error it is not.
     pub fn finish(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let guard = &self.spilled.locks_guard;
+            let guard = &self.spill_state.locks_guard;
             let start_ts = self.prepared.start_ts;
             let client = &guard.client;
             let primary = &guard.primary;
@@ -209,8 +209,13 @@ impl PreparingTxn {
             if !self.reads.spans.is_empty() {
                 let snapshot = self.reads.snapshot;
                 let commit_ts = client.timestamp().await?;
-                let validation =
-                    ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, may_push_prepared: false };
+                let validation = ValidationParams {
+                    start_ts,
+                    snapshot,
+                    commit_ts,
+                    holds_locks: true,
+                    may_push_prepared_txns: false,
+                };
                 client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
             }
 
@@ -234,7 +239,7 @@ impl PreparingTxn {
                         return Err(Error::Aborted);
                     }
                 }
-                _ => return Err(wrong_answer("heartbeat")),
+                _ => return Err(unexpected_response_error("heartbeat")),
             }
 
             // From now on, dropping the guard must not roll the transaction back.
@@ -247,7 +252,7 @@ impl PreparingTxn {
 impl Drop for PreparingTxn {
     fn drop(&mut self) {
         // The caller protects the reads of a prepared transaction, until `Client::resolve_prepared`.
-        if let Some(tracked) = &self.reads.tracked {
+        if let Some(tracked) = &self.reads.tracked_reads {
             tracked.unregister(None);
         }
     }
@@ -301,7 +306,7 @@ impl Client {
             let (_, reply) = self.call(&txn.primary, self.deadline(), request).await.map_err(unknown)?;
 
             let Some(kv_response::Body::Commit(response)) = reply.response.body else {
-                return Err(wrong_answer("commit"));
+                return Err(unexpected_response_error("commit"));
             };
             match response.error.map(KeyErrorClass::from) {
                 None => Ok(Some(Timestamp(response.commit_ts))),
@@ -321,9 +326,9 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             if let Some(commit_ts) = outcome.filter(|_| txn.reads.is_some()) {
-                self.inner.conflicts.mark_reads_unknown(commit_ts);
+                self.inner.conflict_tracker.mark_reads_unknown(commit_ts);
             }
-            self.resolve_ranges(txn.lock_ranges.clone(), txn.start_ts, outcome.unwrap_or_default()).await
+            self.resolve_locks_in_ranges(txn.lock_ranges.clone(), txn.start_ts, outcome.unwrap_or_default()).await
         })
     }
 
@@ -344,7 +349,7 @@ impl Client {
     }
 
     /// If the owner of `lock` is a prepared transaction, pushes its commit above `ts` and returns true.
-    pub(in crate::client) fn push_if_prepared<'a>(
+    pub(in crate::client) fn push_commit_if_prepared<'a>(
         &'a self,
         lock: &'a LockRecord,
         ts: Timestamp,

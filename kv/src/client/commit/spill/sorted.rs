@@ -15,7 +15,7 @@ use crate::{
     Client, Error, SortedRun, SortedRunBuilder, Txn,
     client::{
         backoff::Backoff,
-        locks::resolver::{RESOLVE_BATCH_LOCKS, TxnOutcome},
+        locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
         read::unexpected_key_error,
     },
     error::KeyErrorClass,
@@ -27,7 +27,7 @@ const PACED_REQUEST_BYTES: usize = 64 << 10;
 /// Sorted writes on their way to the stores; see [`Txn::send_sorted`].
 pub struct SortedPart {
     rows: SortedRun,
-    seen_ts: Timestamp,
+    conflict_check_ts: Timestamp,
     generation: u64,
     order: LockOrder,
     /// The writes that no store has taken: all of them until the part is written.
@@ -80,18 +80,19 @@ impl Txn {
         })?;
 
         let skipped_rows = Mutex::new(rows.clone());
-        let part = Arc::new(SortedPart { rows, seen_ts, generation, order, skipped_rows });
+        let part = Arc::new(SortedPart { rows, conflict_check_ts: seen_ts, generation, order, skipped_rows });
 
         let batch = match &mut self.state()?.spill_state {
             Some(spilled) => {
-                spilled.locks_guard.add_keys(part.rows.rows().map(|(key, _)| key));
+                spilled.locks_guard.record_spilled_keys(part.rows.rows().map(|(key, _)| key));
                 spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
-                spilled.begin_batch(generation, SpillBatch { sorted: Some(part.clone()), ..SpillBatch::default() })
+                spilled
+                    .begin_batch(generation, SpillBatch { sorted_writes: Some(part.clone()), ..SpillBatch::default() })
             }
             // Without a primary lock, all rows stay skipped.
             None => return Ok(part),
         };
-        self.send_in_background(batch)?;
+        self.prewrite_in_background(batch)?;
         Ok(part)
     }
 
@@ -99,7 +100,7 @@ impl Txn {
     pub fn finish_sorted<'a>(&'a self, part: &'a SortedPart) -> BoxFuture<'a, Result<SortedRun, Error>> {
         Box::pin(async move {
             let _spill_permit = self.inner.spill_mutex.lock().await;
-            self.finish_batch().await?;
+            self.finish_spill_batch().await?;
             Ok(part.skipped_rows.lock().clone())
         })
     }
@@ -140,7 +141,7 @@ impl SpilledLocksGuard {
         // The highest key of the requests whose replies were lost.
         let mut max_lost_key = Vec::new();
         let mut writes = SortedWrites {
-            seen_ts: part.seen_ts.0,
+            seen_ts: part.conflict_check_ts.0,
             generation: part.generation,
             stops_at_lock: part.order == LockOrder::Ascending,
             ..Default::default()
@@ -149,7 +150,8 @@ impl SpilledLocksGuard {
         while let Some(first) = rows.first_key() {
             let route = client.locate(first, deadline).await?;
             let end = &route.region.range.end;
-            let max_bytes = if self.is_paced.load(Ordering::Relaxed) { PACED_REQUEST_BYTES } else { MAX_REQUEST_BYTES };
+            let max_bytes =
+                if self.needs_small_requests.load(Ordering::Relaxed) { PACED_REQUEST_BYTES } else { MAX_REQUEST_BYTES };
             let (request_rows, rest) = rows.split(|key, bytes| bytes <= max_bytes && (end.is_empty() || *key < **end));
             let count = request_rows.rows().count();
             writes.rows = request_rows.bytes().clone();
@@ -189,10 +191,10 @@ impl SpilledLocksGuard {
                 }
                 Some(KeyErrorClass::Locked(lock)) => match client.lock_owner_status(&lock, None, deadline).await? {
                     TxnOutcome::Committed(commit_ts) => {
-                        client.resolve(&lock, commit_ts, RESOLVE_BATCH_LOCKS, deadline).await?
+                        client.resolve_lock(&lock, commit_ts, LOCKS_PER_RESOLVE_BATCH, deadline).await?
                     }
                     TxnOutcome::RolledBack => {
-                        client.resolve(&lock, Timestamp::ZERO, RESOLVE_BATCH_LOCKS, deadline).await?
+                        client.resolve_lock(&lock, Timestamp::ZERO, LOCKS_PER_RESOLVE_BATCH, deadline).await?
                     }
                     // Sorted writes never wait. The next request lets the store skip this transaction's keys.
                     _ => writes.running_txns.push(lock.start_ts),
