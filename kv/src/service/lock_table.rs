@@ -378,7 +378,7 @@ impl RowLockTable {
                     continue;
                 }
 
-                match table.pd.start_wait_reporter(waits).await {
+                match table.pd.report_waits(waits).await {
                     Ok(deadlocks) => {
                         for deadlock in deadlocks {
                             table.resolve_deadlock(deadlock);
