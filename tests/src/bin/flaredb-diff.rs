@@ -2,7 +2,11 @@
 
 use std::{io::Write, ops::Range, process::ExitCode};
 
-use tests::diff::{Settings, Subject, compare_random, compare_scripts, program};
+use tests::diff::{
+    Settings, Subject, compare_random, compare_scripts,
+    nested::{self, Backend},
+    program,
+};
 
 const USAGE: &str = "usage: ./dev compat diff [--release] [ARGUMENTS]
   --statements N   so many statements, over new seeds until then (10000)
@@ -16,11 +20,16 @@ const USAGE: &str = "usage: ./dev compat diff [--release] [ARGUMENTS]
                    of the generated tables (not of those of --replay). Not for programs
   --control        PostgreSQL in FlareDB's place: what differs then is the generator's fault
 
+  --nested         query blocks inside of each other instead; takes --statements, --seed, --seeds and --position
+  --backends LIST  what runs them; the first is the reference (postgres,rows,columns,distributed).
+                   control is PostgreSQL with other plans
+  --shrink N       shrinks only the first N differences (10)
+
   --programs N             so many whole programs instead, one for each seed from --seed on
   --replay-programs FILE   the programs of a file, as differences are printed
   --show-known             also prints the differences that SQL leaves unspecified
   --no-integrity-check     for a server without flaredb.check_table
-  --print                  prints the programs and runs nothing";
+  --print                  prints the programs, or the nested statements of --seed, and runs nothing";
 
 struct Arguments {
     settings: Settings,
@@ -28,6 +37,9 @@ struct Arguments {
     workers: usize,
     replay: Option<String>,
     programs: ProgramArguments,
+    is_nested: bool,
+    nested: nested::Options,
+    only_prints: bool,
 }
 
 #[derive(Default)]
@@ -36,7 +48,6 @@ struct ProgramArguments {
     replay: Option<String>,
     shows_known: bool,
     skips_integrity_check: bool,
-    only_prints: bool,
 }
 
 #[tokio::main]
@@ -53,6 +64,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         _ if arguments.programs.count.is_some() || arguments.programs.replay.is_some() => {
             run_programs(&arguments).await?
         }
+        _ if arguments.is_nested => run_nested(&arguments).await?,
         Some(file) => {
             let differences = compare_scripts(&std::fs::read_to_string(file)?, arguments.subject).await?;
             for script in &differences {
@@ -72,9 +84,25 @@ async fn main() -> anyhow::Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Compares nested statements. Returns whether any failed.
+async fn run_nested(arguments: &Arguments) -> anyhow::Result<bool> {
+    if arguments.only_prints {
+        write!(std::io::stdout(), "{}", nested::script(arguments.settings.seeds.start))?;
+        return Ok(false);
+    }
+
+    let summary =
+        nested::compare_nested(&arguments.settings, &arguments.nested, &|script| println!("{script}")).await?;
+    for line in summary.to_string().lines() {
+        println!("-- {line}");
+    }
+    Ok(!summary.failures.is_empty())
+}
+
 /// Generates or replays multi-session test programs, and compares their runs on both servers. Returns whether any
 /// failed.
-async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &Arguments) -> anyhow::Result<bool> {
+async fn run_programs(arguments: &Arguments) -> anyhow::Result<bool> {
+    let Arguments { programs, settings, workers, subject, .. } = arguments;
     anyhow::ensure!(!matches!(subject, Subject::Distributed), "programs cannot run with --distribute");
 
     let checks_integrity = !programs.skips_integrity_check;
@@ -88,7 +116,7 @@ async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &A
     }
 
     let seeds = settings.seeds.start..settings.seeds.start.saturating_add(programs.count.unwrap_or_default());
-    if programs.only_prints {
+    if arguments.only_prints {
         for seed in seeds {
             writeln!(std::io::stdout(), "-- seed {seed}\n{}", program::script(seed))?;
         }
@@ -114,6 +142,12 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
         workers: 2,
         replay: None,
         programs: ProgramArguments::default(),
+        is_nested: false,
+        nested: nested::Options {
+            backends: vec![Backend::Postgres, Backend::Rows, Backend::Columns, Backend::Distributed],
+            max_shrunk: 10,
+        },
+        only_prints: false,
     };
 
     let mut statements = None;
@@ -138,7 +172,10 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--replay-programs" => parsed.programs.replay = Some(value()?),
             "--show-known" => parsed.programs.shows_known = true,
             "--no-integrity-check" => parsed.programs.skips_integrity_check = true,
-            "--print" => parsed.programs.only_prints = true,
+            "--print" => parsed.only_prints = true,
+            "--nested" => parsed.is_nested = true,
+            "--backends" => parsed.nested.backends = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
+            "--shrink" => parsed.nested.max_shrunk = number(value()?)? as usize,
             _ => return Err(format!("no option is called {name}")),
         }
     }

@@ -37,13 +37,32 @@ pub async fn prepare(cluster: &Cluster) -> Result<()> {
 
 /// Cuts each of `tables` into three regions by its integer primary key, and has the stores lead them in turn.
 pub async fn spread(cluster: &Cluster, tables: &[&str]) -> Result<()> {
+    for table in tables {
+        split(cluster, table, &[2, 4]).await?;
+    }
+    deal_out_leaders(cluster, tables).await
+}
+
+/// Returns the statement that cuts `table` into regions where the first column of its key has the values `borders`.
+pub fn split_statement(table: &str, borders: &[u32]) -> String {
+    let rows = Vec::from_iter(borders.iter().map(|border| format!("({border})")));
+    format!("ALTER TABLE {table} SPLIT AT VALUES {}", rows.join(", "))
+}
+
+/// Runs the [`split_statement`].
+pub async fn split(cluster: &Cluster, table: &str, borders: &[u32]) -> Result<()> {
+    let client = cluster.nodes()[0].connect().await?;
+    let statement = split_statement(table, borders);
+    wait::until("the table is split", PATIENCE, || async { Ok(client.batch_execute(&statement).await?) }).await;
+    Ok(())
+}
+
+/// Has the stores lead the regions of `tables` in turn.
+pub async fn deal_out_leaders(cluster: &Cluster, tables: &[&str]) -> Result<()> {
     let gateway = &cluster.nodes()[0];
     let client = gateway.connect().await?;
     let stores = first_column(&client, "SELECT store_id FROM flaredb.stores ORDER BY 1").await?;
-    for table in tables {
-        let split = format!("ALTER TABLE {table} SPLIT AT VALUES (2), (4)");
-        wait::until("the table is split", PATIENCE, || async { Ok(client.batch_execute(&split).await?) }).await;
-    }
+
     let names = tables.join(",");
     let regions =
         format!("SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && '{{{names}}}'");

@@ -24,7 +24,8 @@
 //! If the answers differ, PostgreSQL runs the statement again with other planner settings. If one of those plans gives
 //! FlareDB's answer, it is not counted as a difference, but the summary lists the case.
 //!
-//! Schema changes and concurrent sessions are tested by [`program`], faults by the simulator (`tests/sim`).
+//! Blocks inside of blocks are tested by [`nested`], schema changes and concurrent sessions by [`program`], and faults
+//! by the simulator (`tests/sim`).
 
 mod answer;
 mod calls;
@@ -33,6 +34,7 @@ mod engine;
 mod expression;
 mod grammar;
 mod kind;
+pub mod nested;
 mod pair;
 pub mod program;
 mod query;

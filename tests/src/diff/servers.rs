@@ -31,12 +31,12 @@ pub enum Subject {
 }
 
 /// The planner settings for a control run, in which a second PostgreSQL with different plans takes FlareDB's place.
-const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off -c enable_bitmapscan=off \
-                           -c enable_mergejoin=off -c enable_material=off -c jit=off \
-                           -c plan_cache_mode=force_generic_plan";
+pub const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off \
+                               -c enable_bitmapscan=off -c enable_mergejoin=off -c enable_material=off -c jit=off \
+                               -c plan_cache_mode=force_generic_plan";
 
 /// The statement timeout of both servers. Without it, a statement would keep running after the client has given up.
-const LIMIT: &str = "-c statement_timeout=20s";
+pub const LIMIT: &str = "-c statement_timeout=20s";
 
 struct Servers {
     postgres: Postgres,
