@@ -119,11 +119,12 @@ pub(crate) fn returns_set(expr: &Expr) -> bool {
     expr.first_set_call().is_some()
 }
 
-/// Returns the two sides of a hashable equality, and their common key encoding.
+/// Returns the two sides of an equality that a comparison of keys can replace, and their common key encoding.
 pub(crate) fn as_equality(condition: &Expr) -> Option<(&Expr, &Expr, SortOrder)> {
     let ExprKind::Func(call) = &condition.kind else { return None };
     let ([left, right], FuncForm::Operator(_)) = (&call.args[..], call.form) else { return None };
-    Some((left, right, SortOrder::for_equality(call.oid, left.ty, right.ty)?))
+    let order = SortOrder::for_equality(call.oid, left.ty, right.ty).filter(|order| !order.has_anonymous_rows)?;
+    Some((left, right, order))
 }
 
 fn is_strict(function: u32) -> bool {

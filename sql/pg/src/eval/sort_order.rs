@@ -2,9 +2,12 @@
 
 use std::cmp::Ordering;
 
-use rupg_common::Result;
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
-use rupg_types::{Value, oid};
+use rupg_types::{
+    DATE_INFINITY, DATE_NEGATIVE_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY, UNIX_TO_POSTGRES_USECS,
+    USECS_PER_DAY, USECS_PER_SEC, Value, oid,
+};
 
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
 use crate::{
@@ -32,6 +35,34 @@ pub struct SortOrder {
     pub collator: Option<Collator>,
     /// For ORDER BY … USING with a non-default order: the operator's function and its operand type.
     using_operator: Option<(u32, u32)>,
+    /// For an equality between two of `date`, `timestamp` and `timestamptz`: the type as which both sides are compared.
+    promoted_type: Option<u32>,
+}
+
+/// The first microsecond after the range of `timestamp`, 294277-01-01, counted from 2000.
+const END_OF_TIMESTAMPS: i64 = 9_223_371_331_200_000_000;
+
+/// Returns the microseconds since 2000 of a date or timestamp as a value of `promoted_type`. Unlike a cast it does not
+/// fail outside that type's range, where the result equals none of its values.
+fn promoted_micros(value: &Value, promoted_type: u32, runtime: &Runtime<'_>) -> Result<i128> {
+    let local = match *value {
+        Value::Date(DATE_INFINITY) => return Ok(TIMESTAMP_INFINITY.into()),
+        Value::Date(DATE_NEGATIVE_INFINITY) => return Ok(TIMESTAMP_NEGATIVE_INFINITY.into()),
+        Value::TimestampTz(micros) => return Ok(micros.into()),
+        Value::Date(days) => i128::from(days) * i128::from(USECS_PER_DAY),
+        Value::Timestamp(micros) => micros.into(),
+        _ => return Err(Error::internal("a key of dates has a value of another type")),
+    };
+
+    let is_finite = |micros: &i64| *micros != TIMESTAMP_NEGATIVE_INFINITY && *micros < END_OF_TIMESTAMPS;
+    let (Some(micros), oid::TIMESTAMPTZ) = (i64::try_from(local).ok().filter(is_finite), promoted_type) else {
+        return Ok(local);
+    };
+
+    let unix_seconds = micros.div_euclid(USECS_PER_SEC) - UNIX_TO_POSTGRES_USECS / USECS_PER_SEC;
+    let zone = rupg_func::Session::zone(runtime)?;
+    let (seconds_west, _) = rupg_types::local_offset(unix_seconds, &*zone);
+    Ok(local + i128::from(seconds_west) * i128::from(USECS_PER_SEC))
 }
 
 /// Compares two non-NULL values in the default sort order of their type.
@@ -68,11 +99,15 @@ impl SortOrder {
             user_type: Some(base_type(type_oid)).filter(|base| *base >= FIRST_USER).unwrap_or(0),
             collator: None,
             using_operator: None,
+            promoted_type: None,
         }
     }
 
     /// Returns a `SortOrder` whose key encoding can replace the `=` operator implemented by `function`: two values are
     /// equal exactly if their encoded keys are. Returns `None` if there is no such order.
+    ///
+    /// If the result [`has_anonymous_rows`](SortOrder::has_anonymous_rows), the operator must still be called for
+    /// values with equal keys, because it fails for fields of different types.
     pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
         let family = |type_oid| match type_oid {
             oid::INT2 | oid::INT4 => oid::INT8,
@@ -83,15 +118,27 @@ impl SortOrder {
 
         let operator =
             builtin::operators_named("=").find(|row| row.code == function && (row.can_hash || row.can_merge))?;
-        if function >= FIRST_USER || family(operator.left) != family(operator.right) {
+        if function >= FIRST_USER {
             return None;
         }
 
+        if family(operator.left) != family(operator.right) {
+            let operands = [operator.left, operator.right];
+            let promoted = [oid::TIMESTAMPTZ, oid::TIMESTAMP].into_iter().find(|wider| operands.contains(wider))?;
+            return Some(SortOrder { promoted_type: Some(promoted), ..SortOrder::ascending(promoted) });
+        }
+
         match builtin::type_by_oid(operator.left)?.kind {
-            // Exclude anonymous rows: their field types may differ, and the operator must then raise an error.
-            b'p' => (base_type(left) == base_type(right) && left != oid::RECORD).then(|| SortOrder::ascending(left)),
+            b'p' if base_type(left) == base_type(right) => Some(SortOrder::ascending(left)),
+            b'p' => (operator.left == oid::RECORD).then(|| SortOrder::ascending(oid::RECORD)),
             _ => Some(SortOrder::ascending(operator.left)),
         }
+    }
+
+    /// Returns true if different values of one side of an equality may have the same key, as two local times do when
+    /// the clocks go forward.
+    pub fn merges_times(&self) -> bool {
+        self.promoted_type == Some(oid::TIMESTAMPTZ)
     }
 
     /// Returns true if the bytes from [`SortOrder::encode`] can be used for sorting. If false, as for ORDER BY … USING
@@ -143,6 +190,9 @@ impl SortOrder {
         bytes.push(1);
         let start = bytes.len();
         match (collator, self.encoding) {
+            _ if let Some(promoted_type) = self.promoted_type => {
+                bytes.extend_from_slice(&(promoted_micros(value, promoted_type, runtime)? ^ i128::MIN).to_be_bytes())
+            }
             (None, encoding) => encoding.write(value, bytes)?,
             (Some(collator), encoding @ KeyEncoding::Jsonb) => {
                 encoding.write(&collator.to_sort_key_value(value, TextComparison::Jsonb), bytes)?

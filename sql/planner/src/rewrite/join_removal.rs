@@ -23,7 +23,8 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
         return false;
     }
 
-    let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);
+    let equalities = conditions.iter().filter_map(as_equality).filter(|(.., order)| !order.merges_times());
+    let sides = equalities.flat_map(|(left, right, _)| [(left, right), (right, left)]);
     let fixed: Columns = sides
         .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&columns))
         .filter_map(|(key, _)| key_column(key))
