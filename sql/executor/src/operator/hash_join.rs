@@ -3,12 +3,19 @@
 //! If the inner side outgrows its memory, both sides are partitioned to disk by their keys (the Grace hash join: Kitsuregawa, Tanaka
 //! and Moto-oka, 1983). A partition that is still too large is loaded in chunks, and its outer rows are read once for each chunk.
 //! So any number of equal keys fits.
+//!
+//! A semi or anti join must not test all rows of a frequent key for each outer row. Where a few rows can stand for all,
+//! the table holds only those ([`MatchCandidates`]). Otherwise it tests them in a scattered order, so that a match comes
+//! early even if the rows are stored in the order of the compared column.
 
-use std::hash::{DefaultHasher, Hasher};
+use std::{
+    cmp::Ordering,
+    hash::{DefaultHasher, Hasher},
+};
 
-use catalog::error::SqlResult;
+use catalog::error::{SqlError, SqlResult};
 use pg::{Value, eval};
-use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, Scalar};
+use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, MatchCandidates, Scalar, SortKey};
 use table::spill::{RecordCursor, RecordStore, Reservation, pack, unpack};
 
 use crate::{
@@ -153,10 +160,11 @@ impl HashJoinState {
         self.hash_table = JoinHashTable::default();
         self.inner.rescan(Demand::All);
         while self.next_inner_row(node, execution)? {
-            if !self.hash_table.insert(&self.join_key_buffer, &node.inner.output, execution) {
+            if !self.hash_table.insert(&self.join_key_buffer, node, execution)? {
                 return self.spill_to_partitions(node, execution);
             }
         }
+        self.hash_table.scatter_candidates(node);
         Ok(())
     }
 
@@ -224,16 +232,16 @@ impl HashJoinState {
         partition.outer_read_position = RecordCursor::default();
         partition.outer_row_index = 0;
 
-        while let Some(record) = partition.inner_rows.read(&mut partition.inner_read_position)? {
+        let mut has_room = true;
+        while has_room && let Some(record) = partition.inner_rows.read(&mut partition.inner_read_position)? {
             let (key, row) = unpack(record)?;
             execution.tick()?;
             execution.deserialize(&node.inner.output, row)?;
             // A full table ends this chunk. The partition's remaining rows form the next one.
-            if !self.hash_table.insert(key, &node.inner.output, execution) {
-                return Ok(true);
-            }
+            has_room = self.hash_table.insert(key, node, execution)?;
         }
-        partition.is_last_chunk = true;
+        partition.is_last_chunk = has_room;
+        self.hash_table.scatter_candidates(node);
         Ok(true)
     }
 
@@ -323,29 +331,125 @@ struct JoinHashTable {
 }
 
 impl JoinHashTable {
-    /// Adds the current row. Returns `false` if the table has thereby exceeded its memory.
-    fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
-        // Rows with equal keys form a linked list in insertion order. Append the row to its key's list.
-        let row = self.rows.len();
-        let (key, is_new) = self.distinct_keys.insert(key);
-        if is_new {
-            self.row_chains_by_key.push((row, row));
-        } else {
-            let (_, last_row) = &mut self.row_chains_by_key[key];
-            self.rows[*last_row].next_with_same_key = Some(row);
-            *last_row = row;
+    /// Adds the current inner row, if the join needs it. Returns `false` if the table has thereby exceeded its memory.
+    fn insert(&mut self, key: &[u8], node: &HashJoin, execution: &Execution) -> SqlResult<bool> {
+        if let MatchCandidates::Extremes(compared) = &node.candidates
+            && execution.get(compared.column).is_null()
+        {
+            return Ok(true);
         }
 
-        self.rows.push(InnerRow { key_index: key, next_with_same_key: None, has_match: false });
-        self.flat_row_values.extend(execution.values(columns).cloned());
-        self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
+        let columns = &node.inner.output;
+        let (key, is_new) = self.distinct_keys.insert(key);
+        match &node.candidates {
+            _ if is_new => {
+                let row = self.push_row(key, columns, execution);
+                self.row_chains_by_key.push((row, row));
+            }
+            MatchCandidates::All => {
+                let row = self.push_row(key, columns, execution);
+                self.link_last(key, row);
+            }
+            MatchCandidates::First => return Ok(true),
+            MatchCandidates::Extremes(compared) => self.update_extremes(key, compared, columns, execution)?,
+        }
 
         let bytes = self.distinct_keys.bytes()
             + self.row_bytes
             + self.rows.capacity() * size_of::<InnerRow>()
             + self.row_chains_by_key.capacity() * size_of::<(usize, usize)>()
             + self.flat_row_values.capacity() * size_of::<Value>();
-        self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes)
+        Ok(self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes))
+    }
+
+    /// Stores the current row, which is in no chain yet, and returns its index.
+    fn push_row(&mut self, key: usize, columns: &[ColumnId], execution: &Execution) -> usize {
+        self.rows.push(InnerRow { key_index: key, next_with_same_key: None, has_match: false });
+        self.flat_row_values.extend(execution.values(columns).cloned());
+        self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
+        self.rows.len() - 1
+    }
+
+    fn link_first(&mut self, key: usize, row: usize) {
+        let (first_row, _) = &mut self.row_chains_by_key[key];
+        self.rows[row].next_with_same_key = Some(*first_row);
+        *first_row = row;
+    }
+
+    fn link_last(&mut self, key: usize, row: usize) {
+        let (_, last_row) = &mut self.row_chains_by_key[key];
+        self.rows[*last_row].next_with_same_key = Some(row);
+        *last_row = row;
+    }
+
+    /// Keeps the current row if its `compared` value is a new extreme of `key`. The key's chain has the row with the
+    /// least value, and then the one with the greatest if that differs.
+    fn update_extremes(
+        &mut self,
+        key: usize,
+        compared: &SortKey,
+        columns: &[ColumnId],
+        execution: &Execution,
+    ) -> SqlResult<()> {
+        let position = columns.iter().position(|column| *column == compared.column);
+        let position = position.ok_or_else(|| SqlError::internal("a join compares a column that it does not store"))?;
+        let compare_with = |row: usize| {
+            let stored = &self.flat_row_values[row * columns.len() + position];
+            compared.order.compare(execution.get(compared.column), stored, execution.runtime)
+        };
+
+        let (least, greatest) = self.row_chains_by_key[key];
+        let is_greatest = compare_with(greatest)? == Ordering::Greater;
+        if !is_greatest && compare_with(least)? != Ordering::Less {
+            return Ok(());
+        }
+
+        if least != greatest {
+            self.overwrite_row(if is_greatest { greatest } else { least }, columns, execution);
+            return Ok(());
+        }
+
+        let row = self.push_row(key, columns, execution);
+        if is_greatest {
+            self.link_last(key, row);
+        } else {
+            self.link_first(key, row);
+        }
+        Ok(())
+    }
+
+    fn overwrite_row(&mut self, row: usize, columns: &[ColumnId], execution: &Execution) {
+        for (stored, value) in self.flat_row_values[row * columns.len()..].iter_mut().zip(execution.values(columns)) {
+            self.row_bytes += eval::value_bytes(value);
+            self.row_bytes = self.row_bytes.saturating_sub(eval::value_bytes(stored));
+            stored.clone_from(value);
+        }
+    }
+
+    /// For a semi or anti join that holds all rows: links each key's rows anew, in the order of their bit-reversed
+    /// indexes. Any range with a share `s` of a key's rows is then reached after about `1 / s` tests.
+    fn scatter_candidates(&mut self, node: &HashJoin) {
+        let has_repeated_keys = self.rows.len() > self.row_chains_by_key.len();
+        if !stops_at_first_match(node) || node.candidates != MatchCandidates::All || !has_repeated_keys {
+            return;
+        }
+
+        for (first_row, last_row) in &mut self.row_chains_by_key {
+            *last_row = *first_row;
+        }
+
+        let slots = self.rows.len().next_power_of_two();
+        for slot in 0..slots {
+            let row = slot.reverse_bits() >> (usize::BITS - slots.ilog2());
+            let Some(&InnerRow { key_index, .. }) = self.rows.get(row) else { continue };
+            if row != self.row_chains_by_key[key_index].0 {
+                self.link_last(key_index, row);
+            }
+        }
+
+        for (_, last_row) in &self.row_chains_by_key {
+            self.rows[*last_row].next_with_same_key = None;
+        }
     }
 
     /// Returns the index of the first row with `key`. An empty key stands for NULL, and matches nothing.

@@ -48,8 +48,17 @@ pub(crate) fn register_estimates(scan: &SystemScan, estimator: &Estimator) {
     for (id, name) in &scan.columns {
         let distinct = distinct_values(name, table_rows).clamp(1.0, table_rows);
         estimator.forget_column(*id);
-        estimator
-            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, measured_in: None });
+        estimator.add_column(
+            *id,
+            ColumnEstimate {
+                distinct,
+                null_share: 0.1,
+                collision_share: 0.0,
+                width: 8.0,
+                table_rows,
+                measured_in: None,
+            },
+        );
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct ColumnEstimate {
     /// The number of distinct non-NULL values; at least 1.
     pub distinct: f64,
     pub null_share: f64,
+    /// The probability that two different rows have the same value; 0 if it has not been measured.
+    pub collision_share: f64,
     pub width: f64,
     pub table_rows: f64,
     /// If the figures come from ANALYZE rather than from defaults: the first register of the column's table, which

@@ -80,7 +80,17 @@ impl TableEstimate {
 
         let measured_in = first.filter(|_| statistics.as_ref().is_some_and(|statistics| statistics.drawn > 0));
         let system = |distinct, width| {
-            (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, measured_in })
+            (
+                None,
+                ColumnEstimate {
+                    distinct,
+                    null_share: 0.0,
+                    collision_share: 0.0,
+                    width,
+                    table_rows: rows,
+                    measured_in,
+                },
+            )
         };
         let mut columns = Vec::from_iter(columns.iter().map(|(id, source)| match *source {
             ScanColumn::Column(at) => (*id, (Some(at), column(at))),
@@ -310,6 +320,7 @@ fn column_estimate(
     ColumnEstimate {
         distinct: distinct.clamp(1.0, rows),
         null_share,
+        collision_share: summary.map_or(0.0, |summary| summary.collision_share),
         width,
         table_rows: rows,
         measured_in: summary.and(first),

@@ -3,7 +3,11 @@
 use std::rc::Rc;
 
 use catalog::error::SqlResult;
-use pg::{eval::as_column, tree::Expr};
+use pg::{
+    eval::{SortOrder, as_column},
+    operators::{Strategy, order_class},
+    tree::Expr,
+};
 
 use super::{
     JoinHost,
@@ -17,15 +21,38 @@ use crate::{
     columns::Columns,
     cost,
     plan::{
-        Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node, NodeKind,
-        Project, Scalar, SortKey,
+        Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, MatchCandidates, Materialize, Memoize, NestedLoop,
+        Node, NodeKind, Project, Scalar, SortKey,
     },
+    predicate::{Predicate, Test},
 };
 
 /// Converts a hashable equality to a join key. `inner` is the index of the operand that reads the hashed input.
 fn join_key(condition: &Condition, inner: usize) -> Option<JoinKey> {
     let (sides, order) = hash_equality(condition)?;
     Some(JoinKey { outer: Scalar::new(sides[1 - inner].clone()), inner: Scalar::new(sides[inner].clone()), order })
+}
+
+/// Returns whether equal keys prove the equality that `key` comes from; see [`SortOrder::for_equality`].
+fn replaces_condition(key: &JoinKey) -> bool {
+    !key.order.has_anonymous_rows
+}
+
+/// If `condition` is an inequality between an inner column and an outer value, in the default order of the column's
+/// type, returns the column with that order.
+fn compared_column(condition: &Expr, reads_inner: &dyn Fn(&Expr) -> bool) -> Option<SortKey> {
+    // A third operand is a collation.
+    if condition.children().len() != 2 {
+        return None;
+    }
+
+    let Predicate { subject, class, test } = Predicate::of(condition, reads_inner)?;
+    let is_inequality = matches!(test, Test::Compare(strategy, _) if strategy != Strategy::Equal);
+    let order = SortOrder::ascending(subject.ty);
+    if !is_inequality || class != order_class(subject.ty) || order.has_anonymous_rows {
+        return None;
+    }
+    Some(SortKey { column: as_column(subject)?, order })
 }
 
 impl JoinSearch<'_> {
@@ -69,14 +96,43 @@ impl JoinSearch<'_> {
         let mut rest = Vec::new();
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
             let side = clause.side_of(step.item);
-            match side.and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped))) {
-                Some(key) => keys.push(key),
-                None => rest.push(Rc::clone(&clause.condition)),
+            let key = side.and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped)));
+            if !key.as_ref().is_some_and(replaces_condition) {
+                rest.push(Rc::clone(&clause.condition));
             }
+            keys.extend(key);
         }
 
         let join_type = if is_swapped && step.join_type == JoinType::Left { JoinType::Right } else { step.join_type };
-        NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: sort_by_cost(&rest) })
+        let candidates = self.match_candidates(step);
+        NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: sort_by_cost(&rest), candidates })
+    }
+
+    /// Returns which inner rows of each key a hash join for `step` must test.
+    pub(super) fn match_candidates(&self, step: &JoinStep) -> MatchCandidates {
+        if !matches!(step.join_type, JoinType::Semi | JoinType::Anti) {
+            return MatchCandidates::All;
+        }
+
+        let inner_columns = &self.list.items[step.item].relation.columns;
+        let mut inner_tests = Vec::new();
+        for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
+            let condition = &clause.condition;
+            if condition.is_volatile {
+                return MatchCandidates::All;
+            }
+            let key = clause.side_of(step.item).and_then(|side| join_key(condition, side));
+            if !key.as_ref().is_some_and(replaces_condition) && !condition.columns.is_disjoint(inner_columns) {
+                inner_tests.push(condition.expr());
+            }
+        }
+
+        let reads_inner = |expr: &Expr| self.host.estimator().reads(expr, |id| inner_columns.contains(&id));
+        match inner_tests[..] {
+            [] => MatchCandidates::First,
+            [test] => compared_column(test, &reads_inner).map_or(MatchCandidates::All, MatchCandidates::Extremes),
+            _ => MatchCandidates::All,
+        }
     }
 
     /// Deduplicates the right side of a semi join by its join keys. All its clauses must be hashable equalities.
@@ -135,10 +191,11 @@ pub(super) fn plan_full_join(
         let reads = |expr: &Expr, side: usize| host.estimator().reads(expr, |id| sides[side].columns.contains(&id));
         let inner = hash_equality(condition)
             .and_then(|(exprs, _)| (0..2).find(|&at| !reads(exprs[at], 1 - hashed) && !reads(exprs[1 - at], hashed)));
-        match inner.and_then(|inner| join_key(condition, inner)) {
-            Some(key) => keys.push(key),
-            None => rest.push(Rc::clone(condition)),
+        let key = inner.and_then(|inner| join_key(condition, inner));
+        if !key.as_ref().is_some_and(replaces_condition) {
+            rest.push(Rc::clone(condition));
         }
+        keys.extend(key);
     }
 
     let [outer, inner] = inputs;
@@ -147,6 +204,7 @@ pub(super) fn plan_full_join(
     let rows = cost::clamp_rows(if keys.is_empty() { probe_rows * build_rows } else { probe_rows.max(build_rows) });
     let estimate =
         cost::per_row(Estimate { rows, ..estimate_hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);
-    let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions: sort_by_cost(&rest) };
+    let conditions = sort_by_cost(&rest);
+    let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions, candidates: MatchCandidates::All };
     Ok(Node::new(NodeKind::HashJoin(join), estimate))
 }

@@ -93,6 +93,8 @@ impl JoinSearch<'_> {
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
         let is_lateral = !self.graph.vertices[step.item].lateral.is_empty();
         let has_keys = step.on.iter().any(|at| self.graph.clauses[*at].side_of(step.item).is_some());
+        let surplus_tests = if has_keys && !lookup.is_unique { self.surplus_tests(&step) } else { 0.0 };
+        let rejection_cost = (outer.rows * surplus_tests - rows).max(0.0) * test_cost;
 
         let mut candidates = Vec::new();
         for left in &outer.candidates {
@@ -136,11 +138,11 @@ impl JoinSearch<'_> {
                 let inner = cheapest.estimate;
                 if has_keys {
                     let hashed = estimate_hash_join(outer_estimate, inner);
-                    add(JoinMethod::HashInner, cheapest, hashed.startup, hashed.total, 0);
+                    add(JoinMethod::HashInner, cheapest, hashed.startup, hashed.total + rejection_cost, 0);
                 }
                 if has_keys && step.wanted_rows().is_none() {
                     let hashed = estimate_hash_join(inner, outer_estimate);
-                    add(JoinMethod::HashOuter, cheapest, hashed.startup, hashed.total, 0);
+                    add(JoinMethod::HashOuter, cheapest, hashed.startup, hashed.total + rejection_cost, 0);
                 }
                 if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
                     let first = if step.on.is_empty() { inner.startup } else { inner.total };

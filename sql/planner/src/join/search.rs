@@ -18,7 +18,7 @@ use super::{
 use crate::{
     access::{Condition, Path, PathGoal, PathRequest, sort_by_cost},
     cost,
-    plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
+    plan::{Estimate, Filter, JoinType, MatchCandidates, Node, NodeKind, Sort},
 };
 
 /// The work budget of the join order search. For `n` relations, the search keeps only the `SEARCH_EFFORT / n²` cheapest
@@ -59,6 +59,9 @@ struct ClauseEstimate {
     distinct: [f64; 2],
     /// For a hashable equality: the row count of the smaller of the two tables whose columns it compares.
     table_rows: f64,
+    /// For a hashable equality: the share of all pairs of rows that it accepts, if both columns have the same frequent
+    /// values. It is 0 without statistics.
+    collision_share: f64,
 }
 
 /// One step of a join order: adds the relation `item` to those joined so far, by a method that is chosen separately.
@@ -229,7 +232,7 @@ impl JoinSearch<'_> {
             // statistics do not count. So keep a minimum selectivity.
             let least = if clause.items.only().is_some() { LEAST_UNMATCHED } else { 0.0 };
             let selectivity = estimator.selectivity(std::slice::from_ref(expr)).max(least);
-            return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0 };
+            return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0, collision_share: 0.0 };
         };
 
         let [left, right] = [0, 1].map(|at: usize| {
@@ -238,7 +241,9 @@ impl JoinSearch<'_> {
                 .source_estimate(Vec::from_iter(expr.children())[at])
                 .map_or((rows, rows), |origin| (origin.distinct, origin.table_rows))
         });
+        let collision_share = |side| estimator.source_estimate(side).map_or(0.0, |origin| origin.collision_share);
         ClauseEstimate {
+            collision_share: expr.children().into_iter().map(collision_share).fold(1.0, f64::min),
             selectivity: 1.0 / left.0.max(right.0),
             distinct: [left.0, right.0],
             table_rows: left.1.min(right.1),
@@ -326,6 +331,18 @@ impl JoinSearch<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns how many inner rows with an equal key a hash join for `step` tests per outer row, beyond the first. It is
+    /// 0 if the keys are the only conditions, because each such row is then a result.
+    pub fn surplus_tests(&self, step: &JoinStep) -> f64 {
+        let is_key = |at: &&usize| self.graph.clauses[**at].side_of(step.item).is_some();
+        if step.on.iter().all(|at| is_key(&at)) || self.match_candidates(step) != MatchCandidates::All {
+            return 0.0;
+        }
+
+        let share: f64 = step.on.iter().filter(is_key).map(|at| self.clause_estimates[*at].collision_share).product();
+        (self.base_rows(step.item) * share - 1.0).max(0.0)
     }
 
     /// Returns the estimated number of rows that the join `step` produces per outer row.

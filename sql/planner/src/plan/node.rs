@@ -330,6 +330,21 @@ pub struct HashJoin {
     pub keys: Vec<JoinKey>,
     /// The join conditions other than the hash keys. They are tested on each pair of rows with equal keys.
     pub conditions: Vec<Scalar>,
+    /// Which of the inner rows with one key the hash table holds.
+    pub candidates: MatchCandidates,
+}
+
+/// The inner rows of one key that a [`HashJoin`] must test. A semi or anti join needs only one match, so a few rows can
+/// stand for all.
+#[derive(Clone, Debug, PartialEq)]
+pub enum MatchCandidates {
+    /// Every row.
+    All,
+    /// The first row, because no condition reads the inner side.
+    First,
+    /// The rows with the least and the greatest value of a column. The only condition on the inner side compares that
+    /// column by `<`, `<=`, `>`, `>=` or `<>`, so if any row passes, one of these does.
+    Extremes(SortKey),
 }
 
 /// Stores its input's rows and replays them on a rescan, even if the input is volatile. The input runs again only if it

@@ -75,6 +75,10 @@ pub struct ColumnSummary {
     /// The average stored size of the column's values, in bytes.
     #[prost(uint32, tag = "3")]
     pub width: u32,
+    /// The probability that two different rows have the same value, other than NULL. Unlike `1 / distinct`, it shows a
+    /// few values that fill much of the table.
+    #[prost(double, tag = "4")]
+    pub collision_share: f64,
 }
 
 /// Draws a sample from the stored rows that it is shown.
@@ -150,10 +154,12 @@ impl Sampler {
         for (column, (counts, bytes)) in table.columns.iter().zip(tallies).filter(|_| drawn > 0.0) {
             let values: usize = counts.values().sum();
             let distinct = estimate_ndistinct(counts.values().copied(), drawn / self.summary.rows as f64);
+            let equal_pairs: usize = counts.values().map(|count| count * (count - 1)).sum();
             let summary = ColumnSummary {
                 null_share: 1.0 - values as f64 / drawn,
                 distinct,
                 width: bytes.div_ceil(values.max(1)) as u32,
+                collision_share: equal_pairs as f64 / (drawn * (drawn - 1.0)).max(1.0),
             };
             self.summary.columns.insert(column.id, summary);
         }
