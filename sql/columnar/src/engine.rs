@@ -11,11 +11,12 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
-use planner::plan::{ColumnarBlock, ColumnarEngine, ColumnarInput, ColumnarPlan, ColumnarRun};
+use pg::{SessionSnapshot, Value};
+use planner::plan::{ColumnarBlock, ColumnarCost, ColumnarEngine, ColumnarInput, ColumnarPlan, ColumnarRun};
 use tokio::runtime::Handle;
 
 use crate::{
-    binder,
+    binder, cost,
     distributed::{Admission, Cluster, Workers},
     export,
     failure::from_datafusion,
@@ -106,16 +107,16 @@ struct BlockPlan {
 }
 
 impl BlockPlan {
-    fn logical_plan(&self, input: &ColumnarInput) -> SqlResult<TypedPlan> {
+    fn logical_plan(&self, values: &[Value], session_snapshot: &Arc<SessionSnapshot>) -> SqlResult<TypedPlan> {
         let mut arguments = Vec::new();
-        for value in &input.arguments {
+        for value in values {
             pg::eval::serialize(value, &mut arguments);
         }
         if let Some((_, plan)) = self.cached_plan.lock().as_ref().filter(|(candidate, _)| *candidate == arguments) {
             return Ok(plan.clone());
         }
 
-        let bound = binder::bind(&self.block, &input.arguments, &input.session_snapshot)?;
+        let bound = binder::bind(&self.block, values, session_snapshot)?;
         let plan = (Arc::new(OptimizedPlan::new(bound.plan).map_err(from_datafusion)?), bound.column_types);
         if !bound.reads_settings {
             *self.cached_plan.lock() = Some((arguments, plan.clone()));
@@ -124,7 +125,12 @@ impl BlockPlan {
     }
 
     fn new_run(&self, mut input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
-        let (logical, column_types) = self.logical_plan(&input)?;
+        let (logical, column_types) = self.logical_plan(&input.arguments, &input.session_snapshot)?;
+        // The planner has seen the plan for other arguments, which may have made a join needless.
+        if cost::nested_loops(&logical.plan) > input.max_nested_loops {
+            return Err(SqlError::unsupported("a join of all pairs of rows, over columns,"));
+        }
+
         input.yields = input.yields && logical.scans_much();
         let result_types = if input.export.is_some() { export::result_types() } else { column_types.clone() };
         let threads = self.engine.runtime(input.yields).clone();
@@ -135,6 +141,13 @@ impl BlockPlan {
 }
 
 impl ColumnarPlan for BlockPlan {
+    fn cost(&self, arguments: &[Value], session_snapshot: &Arc<SessionSnapshot>) -> SqlResult<ColumnarCost> {
+        catch_panic(|| {
+            let (logical, _) = self.logical_plan(arguments, session_snapshot)?;
+            Ok(ColumnarCost { work: cost::work(&logical.plan), nested_loops: cost::nested_loops(&logical.plan) })
+        })
+    }
+
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>> {
         async { catch_panic(|| self.new_run(input)).ok() }.boxed()
     }

@@ -25,6 +25,7 @@ use table::{
 };
 
 use crate::{
+    counted_rows::CountedRows,
     scan::{self, RegionTable},
     state,
     subplan::{Subplan, SubplanSource},
@@ -34,7 +35,7 @@ use crate::{
 const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
 /// The default number of distinct values of a non-key column without statistics, as in PostgreSQL.
 const UNKNOWN_DISTINCT: f64 = 200.0;
-/// The default row count of VALUES, functions and tables without statistics. PostgreSQL uses the same for a function.
+/// The default row count of a table without statistics.
 const UNKNOWN_ROWS: f64 = 1000.0;
 /// The row count from which a scan counts as large. Such a scan takes milliseconds even if its data is cached.
 const MANY_ROWS: f64 = 100_000.0;
@@ -86,6 +87,8 @@ pub struct Estimate {
 struct SourceColumnStatistics {
     distinct: f64,
     table_rows: f64,
+    /// The probability that two different rows have the same value; 0 if it has not been measured.
+    collision_share: f64,
 }
 
 /// Returns the selectivity of all `conditions` together on a table, in (0, 1].
@@ -211,7 +214,8 @@ impl Estimate {
     /// Estimates the rows of a scan that satisfy `conditions` and its join filters.
     pub fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
         let Some(source) = RegionTable::of(scan) else {
-            return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
+            let rows = CountedRows::of(scan).map_or(UNKNOWN_ROWS, |counted| counted.row_count.max(1.0));
+            return Some(Estimate { rows, ..Estimate::default() });
         };
 
         let table = source.descriptor();
@@ -231,7 +235,9 @@ impl Estimate {
 
         let origin = |column: Column| {
             let at = table.columns.iter().position(|candidate| candidate.name == column.name)?;
-            Some((column, SourceColumnStatistics { distinct: filtered_distinct(at), table_rows }))
+            let summary = statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id));
+            let collision_share = summary.map_or(0.0, |summary| summary.collision_share);
+            Some((column, SourceColumnStatistics { distinct: filtered_distinct(at), table_rows, collision_share }))
         };
 
         // Join filters on several columns usually come from one foreign key, so only the strongest counts.
@@ -278,6 +284,15 @@ impl Estimate {
         (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)
     }
 
+    /// Like [`Estimate::join_rows`], if the keys of both inputs have the same frequent values.
+    pub fn skewed_join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
+        let collision_share = |(left_key, right_key): &(Expr, Expr)| {
+            self.column_statistics(left_key).collision_share.min(right.column_statistics(right_key).collision_share)
+        };
+        let share: f64 = on.iter().map(collision_share).product();
+        self.join_rows(right, on).max(self.rows * right.rows * share)
+    }
+
     /// Estimates an inner join with `right` on the equalities `on`: its row count and its column statistics.
     pub fn joined(mut self, right: Estimate, on: &[(Expr, Expr)]) -> Estimate {
         self.rows = self.join_rows(&right, on);
@@ -295,7 +310,7 @@ impl Estimate {
         only_column(expr)
             .and_then(|column| self.source_statistics.get(column))
             .copied()
-            .unwrap_or(SourceColumnStatistics { distinct: self.rows, table_rows: self.rows })
+            .unwrap_or(SourceColumnStatistics { distinct: self.rows, table_rows: self.rows, collision_share: 0.0 })
     }
 
     fn with_rows(self, rows: impl FnOnce(f64) -> f64) -> Estimate {

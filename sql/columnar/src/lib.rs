@@ -14,6 +14,8 @@
 
 mod adaptive;
 mod binder;
+mod cost;
+mod counted_rows;
 mod distributed;
 mod engine;
 mod estimate;

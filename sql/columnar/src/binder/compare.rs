@@ -1,11 +1,16 @@
 //! Binds comparisons, and the keys by which values are sorted, grouped and joined.
 
+use std::cmp::Ordering;
+
 use catalog::{
     error::SqlResult,
     types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
 use datafusion::logical_expr::{BinaryExpr, Expr as Df, Operator, cast};
-use pg::tree;
+use pg::{
+    oid,
+    tree::{self, Expr},
+};
 
 use super::{
     encoding::{BoundExpr, data_type, is_enum, numeric_type},
@@ -112,12 +117,33 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
 }
 
 /// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `comparison_operands` it accepts enums:
-/// they are stored as label texts, which can be tested for equality but do not sort in enum order.
+/// they are stored as label texts, which can be tested for equality but do not sort in enum order. It also
+/// accepts the other built-in types with a sort key, such as `inet`, `jsonb` and arrays, so that joins can hash them.
 pub(super) fn equality_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {
-        Some((left.expr.clone(), right.expr.clone()))
-    } else {
-        comparison_operands(left, right)
+        return Some((left.expr.clone(), right.expr.clone()));
+    }
+    if let Some(operands) = comparison_operands(left, right) {
+        return Some(operands);
+    }
+
+    let type_oid = left.form.pg_type.oid();
+    let has_key = pg::eval::has_stored_sort_key(type_oid) && pg::keys::is_ordered(type_oid);
+    (has_key && right.form.pg_type == left.form.pg_type).then(|| (comparison_key(left), comparison_key(right)))
+}
+
+/// If `left` and `right` are non-constant values of two of `date`, `timestamp` and `timestamptz`, returns them with the
+/// cast that their comparison implies. The cast fails near the ends of its range, and the row executor then takes over.
+pub(super) fn promote_datetimes(left: &Expr, right: &Expr) -> Option<[Expr; 2]> {
+    let rank = |operand: &Expr| {
+        let types = [oid::DATE, oid::TIMESTAMP, oid::TIMESTAMPTZ];
+        types.iter().position(|candidate| *candidate == operand.ty).filter(|_| operand.as_const().is_none())
+    };
+    let cast_like = |operand, other: &Expr| pg::operators::datetime_bound(operand, other.ty, false);
+    match rank(left)?.cmp(&rank(right)?) {
+        Ordering::Less => Some([cast_like(left, right)?, right.clone()]),
+        Ordering::Equal => None,
+        Ordering::Greater => Some([left.clone(), cast_like(right, left)?]),
     }
 }
 

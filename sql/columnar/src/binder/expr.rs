@@ -311,6 +311,8 @@ impl Binder<'_> {
             return Ok(None);
         }
         if let ([a, b], Some(operator)) = (&call.args[..], compare::arrow_operator(call.oid)) {
+            let promoted = compare::promote_datetimes(a, b);
+            let [a, b] = promoted.as_ref().map_or([a, b], <[Expr; 2]>::each_ref);
             return Ok(
                 compare::bind_comparison(operator, &self.bind_scalar(a)?, &self.bind_scalar(b)?).map(boolean_expr)
             );

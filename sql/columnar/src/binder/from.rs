@@ -25,6 +25,7 @@ use super::{
     from_datafusion, unsupported_error,
 };
 use crate::{
+    counted_rows::CountedRows,
     scan::RegionTable,
     state,
     subplan::{Subplan, SubplanSource},
@@ -241,7 +242,7 @@ impl Binder<'_> {
 
         let batch = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays).map_err(from_datafusion)?;
         let table = MemTable::try_new(batch.schema(), vec![vec![batch]]).map_err(from_datafusion)?;
-        self.add_projection(scan("rows", Arc::new(table))?, columns)
+        self.add_projection(scan("rows", CountedRows::provider(Arc::new(table), rows.len() as f64))?, columns)
     }
 
     /// Binds a function in FROM. Only `generate_series` with constant integer arguments is supported; any other
@@ -258,10 +259,13 @@ impl Binder<'_> {
             tree::function(call.oid).is_some_and(|function| function.name == "generate_series" && !function.asks);
         let constants: Option<Vec<&Value>> = call.args.iter().map(Expr::as_const).collect();
         let constants = constants.filter(|_| is_series && form.pg_type.is_integer()).ok_or_else(unsupported)?;
-        let numbers: Option<Vec<Df>> = constants.into_iter().map(|value| value.as_i64().map(lit)).collect();
+        let numbers: Option<Vec<i64>> = constants.into_iter().map(Value::as_i64).collect();
 
         // If an argument is NULL, the series has no rows, so substitute the empty series from 1 to 0.
-        let rows = state::series(&numbers.unwrap_or_else(|| vec![lit(1_i64), lit(0_i64)])).map_err(from_datafusion)?;
+        let numbers = numbers.unwrap_or_else(|| vec![1, 0]);
+        let [start, stop, step] = [0, 1, 2].map(|at| numbers.get(at).map_or(1.0, |number| *number as f64));
+        let series = state::series(&Vec::from_iter(numbers.into_iter().map(lit))).map_err(from_datafusion)?;
+        let rows = CountedRows::provider(series, ((stop - start) / step).floor() + 1.0);
         self.add_projection(
             scan("series", rows)?,
             vec![BoundExpr { expr: cast(column("value"), data_type(form)), form }],

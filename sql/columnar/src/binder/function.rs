@@ -16,7 +16,10 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use datafusion::{
-    common::{Result, ScalarValue, tree_node::TreeNode},
+    common::{
+        Result, ScalarValue,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
     logical_expr::{
         ColumnarValue, Expr as Df, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
     },
@@ -121,6 +124,41 @@ pub fn may_fail(expr: &Df) -> bool {
     expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)
 }
 
+/// Returns the value that `expr` widens or encodes for a comparison, or else `expr`. Either both are NULL or neither.
+pub fn key_operand(expr: &Df) -> &Df {
+    let is_key = |function: &PgFunction| matches!(function.kernel, Kernel::Key | Kernel::FloatKey | Kernel::Same);
+    match expr {
+        Df::Cast(cast) => key_operand(&cast.expr),
+        Df::ScalarFunction(call) if call.func.inner().downcast_ref::<PgFunction>().is_some_and(is_key) => {
+            key_operand(&call.args[0])
+        }
+        _ => expr,
+    }
+}
+
+/// Returns the time that one row takes in the parts of `expr` that are computed value by value, in microseconds.
+pub fn row_cost(expr: &Df) -> f64 {
+    /// The cost of one call of the interpreter or of a key encoder.
+    const CALL: f64 = 0.03;
+    /// The cost of converting one value from Arrow.
+    const VALUE: f64 = 0.02;
+
+    let mut cost = 0.0;
+    _ = expr.apply(|part| {
+        if let Df::ScalarFunction(call) = part
+            && let Some(function) = call.func.inner().downcast_ref::<PgFunction>()
+        {
+            cost += match &function.kernel {
+                Kernel::Interpret(interpreter) if interpreter.memo.is_some() => 0.0,
+                Kernel::Interpret(_) | Kernel::Convert | Kernel::Key => CALL + VALUE * call.args.len() as f64,
+                _ => 0.0,
+            };
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    cost
+}
+
 #[derive(Debug)]
 pub(super) struct PgFunction {
     pub name: String,
@@ -207,9 +245,15 @@ impl PgFunction {
     fn encode_keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
         let mut keys = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
         let mut key = Vec::new();
+        let type_oid = self.result_type.pg_type.oid();
+        let has_short_key = pg::keys::has(type_oid);
         for value in values_of(&column, self.result_type)? {
             key.clear();
-            pg::keys::write(self.result_type.pg_type.oid(), &value, &mut key)?;
+            if has_short_key {
+                pg::keys::write(type_oid, &value, &mut key)?;
+            } else if !value.is_null() {
+                key = pg::eval::stored_sort_key(type_oid, &value)?;
+            }
             keys.append_option((!value.is_null()).then_some(&key));
         }
         Ok(Arc::new(keys.finish()))

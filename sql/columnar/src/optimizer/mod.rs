@@ -4,6 +4,7 @@
 pub mod join_filters;
 pub mod join_mode;
 pub mod join_order;
+pub mod semi_joins;
 mod short_circuit;
 mod subqueries;
 
@@ -120,7 +121,7 @@ fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Resul
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
-    Ok(join_order::order(plan)?.data)
+    Ok(join_order::order(semi_joins::reduce(plan)?)?.data)
 }
 
 /// Returns whether `plan`, or a WITH query that it reads, scans rows that are too wide for a join.

@@ -53,8 +53,17 @@ pub(crate) fn open_columnar_run(
     let distribution = execution.backend.distribution();
     let is_explained = !execution.state.instrumentation.is_empty();
 
-    let input =
-        ColumnarInput { arguments, reader, session_snapshot, space, yields, distribution, is_explained, export };
+    let input = ColumnarInput {
+        arguments,
+        max_nested_loops: scan.max_nested_loops,
+        reader,
+        session_snapshot,
+        space,
+        yields,
+        distribution,
+        is_explained,
+        export,
+    };
     execution.backend.wait(scan.plan.open(input))
 }
 

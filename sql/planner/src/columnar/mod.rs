@@ -1,8 +1,11 @@
 //! The choice between a row plan and the columnar engine.
 //!
 //! The engine is offered each query block twice: first only its FROM and WHERE, then the whole block. It always reads
-//! whole tables or primary key ranges, and uses hash joins. So its cost can be estimated from the list of scanned
-//! tables, without building a columnar plan.
+//! whole tables or primary key ranges, so the list of scanned tables gives a lower bound of its cost. If that is below
+//! the row plan's cost, the engine plans the block and reports the rest ([`ColumnarCost`]).
+//!
+//! Estimates can be far off. So whatever they say, the engine gets no block for which it needs more nested loops over
+//! whole inputs than the row plan.
 
 mod block;
 mod row_order;
@@ -10,18 +13,19 @@ mod row_order;
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use pg::{
+    SessionSnapshot, Value,
     collation::Collator,
-    eval::as_column,
-    tree::{Expr, Query},
+    eval::RowEnvironment,
+    tree::{self, Expr, ExprKind, Query},
 };
 
 use crate::{
     cost,
-    expression::{as_equality, as_subplan},
+    expression::as_subplan,
     logical::SubLink,
     plan::{
-        Access, ColumnId, ColumnarEngine, ColumnarMode, ColumnarPlan, ColumnarRefusal, ColumnarScan, Estimate, Node,
-        NodeKind, Scalar, Scan, ScanColumn,
+        ColumnId, ColumnarCost, ColumnarEngine, ColumnarMode, ColumnarPlan, ColumnarRefusal, ColumnarScan, Estimate,
+        Node, NodeKind, Scalar, Scan, ScanColumn, SubplanKind,
     },
     state::PlannerState,
 };
@@ -44,6 +48,7 @@ const MIN_ROWS: f64 = 4000.0;
 /// The maximum estimated result size for the columnar engine, which buffers its whole result. Larger results use the
 /// row plan, which streams.
 const MAX_OUTPUT_BYTES: f64 = 256e6;
+const ROW_PLAN_IS_CHEAPER: &str = "its estimated cost is lower";
 
 /// What the parent plan node needs from a query block, for deciding whether to run the block on the columnar engine.
 #[derive(Clone, Copy)]
@@ -82,27 +87,27 @@ pub(crate) fn choose_engine(
         return None;
     }
 
-    let (scans, init_cost) = scans_below(state, row_plan);
+    let RowPlanSummary { scans, init_cost, nested_loops } = summarize(state, row_plan);
     let input_rows: f64 = scans.iter().map(|scan| input_rows(state, scan)).sum();
+    if !is_forced && input_rows < MIN_ROWS {
+        return None;
+    }
+
     let width = state.estimator.width(offer.columns.iter().copied());
     let startup = STARTUP + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
     let converted_rows = if stays_in_batches { 0.0 } else { rows.rows };
     let total = startup + converted_rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
-    let estimate = Estimate { rows: rows.rows, width, startup, total };
-    let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
+    let least = Estimate { rows: rows.rows, width, startup, total };
+    let least_cost = if offer.loses_order { cost::sort(least, offer.wanted_rows).total } else { total };
+    let work = (row_cost + init_cost) * row_plan_risk_factor(state, &scans) - least_cost;
+    let limit = (!is_forced).then_some(ColumnarCost { work, nested_loops });
 
-    let accepted = if is_forced {
-        offer_block(state, engine, query(), &scans)
-    } else if input_rows < MIN_ROWS {
-        return None;
-    } else if converted_rows * width > MAX_OUTPUT_BYTES {
+    let accepted = if !is_forced && converted_rows * width > MAX_OUTPUT_BYTES {
         Err("the result is too large to buffer".into())
-    } else if scans.iter().any(|scan| joins_by_range(scan)) {
-        Err("a join uses a range of an index".into())
-    } else if own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans) {
-        Err("its estimated cost is lower".into())
+    } else if !is_forced && work < 0.0 {
+        Err(ROW_PLAN_IS_CHEAPER.into())
     } else {
-        offer_block(state, engine, query(), &scans)
+        offer_block(state, engine, query(), &scans, limit)
     };
 
     // This decision replaces the earlier ones about the block, and if it is accepted also those about its parts.
@@ -110,7 +115,7 @@ pub(crate) fn choose_engine(
     let mut refusals = state.columnar_refusals.borrow_mut();
     refusals
         .retain(|earlier| !(earlier.aliases == aliases || (accepted.is_ok() && earlier.aliases.is_subset(&aliases))));
-    let (plan, arguments) = match accepted {
+    let AcceptedBlock { plan, arguments, work } = match accepted {
         Ok(block) => block,
         Err(reason) => {
             refusals.push(ColumnarRefusal { aliases, reason });
@@ -118,25 +123,64 @@ pub(crate) fn choose_engine(
         }
     };
 
-    let leaf = ColumnarScan { plan, arguments, columns: offer.columns.to_vec(), row_plan: row_plan.clone() };
-    Some(Node::new(NodeKind::Columnar(leaf), estimate))
+    let columns = offer.columns.to_vec();
+    let max_nested_loops = limit.map_or(usize::MAX, |limit| limit.nested_loops);
+    let leaf = ColumnarScan { plan, arguments, columns, row_plan: row_plan.clone(), max_nested_loops };
+    Some(Node::new(NodeKind::Columnar(leaf), Estimate { startup: startup + work, total: total + work, ..least }))
 }
 
-/// The engine's plan for a block, with the expressions for its parameters.
-type AcceptedBlock = (Arc<dyn ColumnarPlan>, Vec<Scalar>);
+/// The engine's plan for a block.
+struct AcceptedBlock {
+    plan: Arc<dyn ColumnarPlan>,
+    /// The expressions for the plan's parameters.
+    arguments: Vec<Scalar>,
+    /// The plan's [`ColumnarCost::work`].
+    work: f64,
+}
 
-/// Returns the engine's plan for `query`, or the reason why there is none.
+/// Returns the engine's plan for `query`, or the reason why there is none that stays within `limit`.
 fn offer_block(
     state: &PlannerState,
     engine: &Arc<dyn ColumnarEngine>,
     query: Option<Query>,
     scans: &[&Scan],
+    limit: Option<ColumnarCost>,
 ) -> Result<AcceptedBlock, Cow<'static, str>> {
+    let runtime = state.request.runtime;
     let (block, arguments) =
         block::prepare(state, query.ok_or("the block cannot be separated from its query")?, scans)?;
     let plan = engine.accept(block);
-    state.request.runtime.activate();
-    Ok((plan.map_err(|error| error.message.clone())?, arguments))
+    runtime.activate();
+    let plan = plan.map_err(|error| error.message.clone())?;
+    let Some(limit) = limit else { return Ok(AcceptedBlock { plan, arguments, work: 0.0 }) };
+
+    let examples = Vec::from_iter(arguments.iter().map(|argument| example_value(state, argument)));
+    let cost = plan.cost(&examples, &Arc::new(SessionSnapshot::clone(runtime.session_snapshot)));
+    runtime.activate();
+    let cost = cost.map_err(|error| error.message.clone())?;
+    if cost.nested_loops > limit.nested_loops {
+        return Err("the columnar engine would compare all pairs of rows".into());
+    }
+    if cost.work > limit.work {
+        return Err(ROW_PLAN_IS_CHEAPER.into());
+    }
+    Ok(AcceptedBlock { plan, arguments, work: cost.work })
+}
+
+/// Returns the value that an argument of a block has in a typical run; NULL if it cannot be computed without an effect
+/// or an error.
+fn example_value(state: &PlannerState, argument: &Scalar) -> Value {
+    let parameters = state.request.example_parameters;
+    let is_unknown = |part: &Expr| match part.kind {
+        ExprKind::Param(number) => number > parameters.len(),
+        ExprKind::CoerceToDomain(..) => true,
+        _ => false,
+    };
+    let (_, needs_session) = tree::behaviour(argument.expr());
+    if needs_session || argument.expr().find(0, &mut |part, _| is_unknown(part).then_some(())).is_some() {
+        return Value::Null;
+    }
+    argument.eval(&mut RowEnvironment::new(&[], parameters, state.request.runtime)).unwrap_or(Value::Null)
 }
 
 /// Returns the factor by which the row-at-a-time plan's cost is inflated before it is compared with the columnar cost.
@@ -149,17 +193,27 @@ fn row_plan_risk_factor(state: &PlannerState, scans: &[&Scan]) -> f64 {
     if scans.len() > 1 && scans.iter().any(is_guessed) { 2.0 } else { 1.0 }
 }
 
-/// Returns the scans of a plan, including its subplans and the WITH queries that it reads. Also returns the cost of the
-/// subplans that run once, which the plan's own estimate leaves out.
-fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f64) {
+/// The parts of a row plan that matter for the choice, including those of its subplans and of the WITH queries that it
+/// reads.
+struct RowPlanSummary<'p> {
+    scans: Vec<&'p Scan>,
+    /// The cost of the subplans that run once, which the plan's own estimate leaves out.
+    init_cost: f64,
+    /// The number of joins and subplans that go through all rows of one input for each row of the other.
+    nested_loops: usize,
+}
+
+fn summarize<'p>(state: &'p PlannerState, root: &'p Node) -> RowPlanSummary<'p> {
     let mut nodes = vec![root];
     let mut exprs = Vec::<&Expr>::new();
     let mut scans = Vec::new();
     let mut ctes = BTreeSet::new();
     let mut subplans = BTreeSet::new();
     let mut init_cost = 0.0;
+    let mut nested_loops = 0;
 
     while let Some(node) = nodes.pop() {
+        nested_loops += usize::from(is_nested_loop(node));
         match &*node.kind {
             NodeKind::Scan(scan) => scans.push(scan),
             NodeKind::CteScan(scan) if ctes.insert(scan.cte) => nodes.push(&state.ctes[scan.cte].root),
@@ -175,6 +229,7 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
                 && let SubLink::Planned { plan: subplan, .. } = &state.sublinks[id.0 as usize]
             {
                 nodes.push(&subplan.root);
+                nested_loops += usize::from(matches!(subplan.kind, SubplanKind::Any(_) | SubplanKind::All(_)));
                 if subplan.outer_columns.is_empty() {
                     init_cost += subplan.root.estimate.total;
                 }
@@ -182,7 +237,16 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
             }
         }
     }
-    (scans, init_cost)
+    RowPlanSummary { scans, init_cost, nested_loops }
+}
+
+/// Returns whether `node` is a join that tests all inner rows for each outer row.
+fn is_nested_loop(node: &Node) -> bool {
+    match &*node.kind {
+        NodeKind::NestedLoop(join) => matches!(*join.inner.kind, NodeKind::Materialize(_)),
+        NodeKind::HashJoin(join) => join.keys.is_empty(),
+        _ => false,
+    }
 }
 
 /// Returns the columnar engine's estimated cost for one table scan. Wide columns cost extra, because the stores must
@@ -205,18 +269,4 @@ fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let bounds = Vec::from_iter(bounds.cloned());
     let rows = (state.request.statistics)(&scan.table).map_or(0, |statistics| statistics.summary.rows);
     rows as f64 * state.estimator.selectivity(&bounds)
-}
-
-/// Returns whether the scan is the inner side of a range join: its index bounds depend on the outer row, but not
-/// through an equality. The columnar engine cannot hash such a join, and would compare every pair of rows.
-fn joins_by_range(scan: &Scan) -> bool {
-    let reads_row = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part)).is_some();
-    let bounds = match &scan.access {
-        Access::Index(index) => index.bounds.scalars(),
-        Access::KeySet(set) => set.scalars(),
-        Access::Nearest(_) => Vec::new(),
-    };
-    let mut equalities = scan.index_conditions().iter().filter_map(as_equality);
-    bounds.iter().any(|bound| reads_row(bound.expr()))
-        && !equalities.any(|(left, right, _)| reads_row(left) && reads_row(right))
 }

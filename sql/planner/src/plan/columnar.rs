@@ -55,6 +55,8 @@ pub struct ColumnarScan {
     /// The fallback: a row-at-a-time plan for the same query, with the same output columns. It runs if the columnar
     /// engine declines the query in [`ColumnarRun::start`].
     pub row_plan: Node,
+    /// The most [`ColumnarCost::nested_loops`] with which the engine may run the query.
+    pub max_nested_loops: usize,
 }
 
 /// The reason why the row executor runs a query block, for EXPLAIN.
@@ -103,15 +105,31 @@ pub trait ColumnarEngine: Debug + Send + Sync {
 
 /// The engine's plan of one block. Any number of sessions may run it at a time.
 pub trait ColumnarPlan: Debug + Send + Sync {
+    /// Plans the query as a run with these arguments and settings would, and returns what that plan costs. Fails with
+    /// the reason if there is no such plan.
+    fn cost(&self, arguments: &[Value], session_snapshot: &Arc<pg::SessionSnapshot>) -> SqlResult<ColumnarCost>;
+
     /// Prepares one execution without reading any rows. Returns `None` if the engine cannot plan the query with the
     /// given arguments.
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>>;
+}
+
+/// What a [`ColumnarPlan`] costs beyond one vectorised pass over the rows of its tables.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ColumnarCost {
+    /// The time for expressions that are computed value by value, and for the pairs of rows that joins visit, in
+    /// microseconds.
+    pub work: f64,
+    /// The number of joins that compare all rows of one input with all of the other. It does not depend on estimates.
+    pub nested_loops: usize,
 }
 
 /// The inputs of one run of a [`ColumnarPlan`].
 pub struct ColumnarInput {
     /// The values of [`ColumnarScan::arguments`].
     pub arguments: Vec<Value>,
+    /// The value of [`ColumnarScan::max_nested_loops`].
+    pub max_nested_loops: usize,
     /// Reads the tables at the statement's snapshot.
     pub reader: Reader,
     /// A snapshot of the session's settings, such as the time zone, which stable functions read.
