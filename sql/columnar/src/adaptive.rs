@@ -19,7 +19,6 @@ use arrow::{
     compute::cast,
     datatypes::{DataType, Int64Type},
 };
-use catalog::error::{SqlError, SqlState};
 use datafusion::{
     common::{
         Result, ScalarValue,
@@ -32,7 +31,7 @@ use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use crate::{
     binder,
     estimate::Estimate,
-    failure::external,
+    failure::{external, several_rows},
     memory_pool::batch_bytes,
     optimizer::{join_filters, join_order},
     scan::join_filter::JoinFilter,
@@ -182,7 +181,7 @@ impl<'a> EarlySteps<'a> {
         while let Some(batch) = batches.try_next().await? {
             for row in 0..batch.num_rows() {
                 if value.replace(ScalarValue::try_from_array(batch.column(0), row)?).is_some() {
-                    return Err(external(SqlError::new(SqlState("21000"), "a scalar subquery has several rows")));
+                    return Err(external(several_rows()));
                 }
             }
         }
@@ -222,7 +221,7 @@ impl<'a> EarlySteps<'a> {
 
 /// Returns the filter that has the values of `key` in `batches`, the result of `plan`.
 fn filter_of(key: &Expr, plan: &LogicalPlan, batches: &[RecordBatch]) -> Result<Arc<JoinFilter>> {
-    let key = state::physical_expr(key.clone(), plan.schema())?;
+    let key = state::physical_expr(key, plan.schema())?;
     let mut values = Vec::new();
     for batch in batches {
         let keys = cast(&key.evaluate(batch)?.into_array(batch.num_rows())?, &DataType::Int64)?;

@@ -20,7 +20,7 @@ use crate::{
     distributed::{Admission, Cluster, Workers},
     export,
     failure::from_datafusion,
-    optimizer::{self, OptimizedPlan},
+    optimizer::OptimizedPlan,
     run::PlanRun,
     step::StepRunner,
 };
@@ -79,13 +79,13 @@ impl Engine {
 
 impl ColumnarEngine for Engine {
     fn accept(&self, block: ColumnarBlock) -> SqlResult<Arc<dyn ColumnarPlan>> {
-        catch_panic(|| optimizer::check_subqueries(&binder::bind(&block, &[], &Arc::default())?.plan))?;
+        catch_panic(|| binder::bind(&block, &[], &Arc::default()))?;
         Ok(Arc::new(BlockPlan { engine: self.clone(), block, cached_plan: Mutex::default() }))
     }
 }
 
-/// Turns a panic of DataFusion's planner into an error, so that the row executor runs the query. (It panics on an outer
-/// join below NOT EXISTS.) Ignoring the panic is safe, because an unfinished plan shares no state.
+/// Turns a panic of DataFusion during planning into an error, so that the row executor runs the query. Ignoring the
+/// panic is safe, because an unfinished plan shares no state.
 fn catch_panic<T>(plan: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
     let outcome = catch_unwind(AssertUnwindSafe(plan));
     let outcome = outcome.unwrap_or_else(|_| Err(SqlError::internal("DataFusion's planner has panicked")));

@@ -146,7 +146,7 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
 /// are dropped, because the query itself might never read the sampled row.
 fn filter_sample(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
-    let test = state::physical_expr(unnormalize_col(condition.clone()), &schema).ok()?;
+    let test = state::physical_expr(&unnormalize_col(condition.clone()), &schema).ok()?;
     let holds = test.evaluate(rows).ok()?.into_array(rows.num_rows()).ok()?;
     filter_record_batch(rows, holds.as_boolean_opt()?).ok()
 }

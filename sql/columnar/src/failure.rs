@@ -41,6 +41,11 @@ pub fn too_wide() -> SqlError {
     SqlError::unsupported("a numeric of more than 38 digits, over columns,")
 }
 
+/// Returns the error (21000) for a scalar subquery with several rows.
+pub fn several_rows() -> SqlError {
+    SqlError::new(SqlState("21000"), "a scalar subquery has several rows")
+}
+
 /// Returns whether a query that failed with `error` on the columnar engine should be retried on the row executor. That
 /// covers the engine's own limits. It also covers expression errors such as division by zero, because the engine may
 /// evaluate rows that PostgreSQL would skip.

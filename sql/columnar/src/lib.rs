@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!   ColumnarBlock ── binder ──► logical plan ── optimizer ──► adaptive: early steps, then the rest ──► run ──► batches
-//!                PostgreSQL's meaning          DataFusion's        │
-//!                                                                 step ── distributed ──► tasks on all nodes
+//!                                                                  │
+//!                                                    physical ── step ── distributed ──► tasks on all nodes
 //!                                                                  │
 //!                                                                 scan ──► column blocks on the stores
 //! ```
+//!
+//! This crate decides what a plan means, and DataFusion executes it: `state` lists the few of its rules that run.
 //!
 //! The planner offers query blocks to the [`Engine`], and always keeps a row-at-a-time plan as a fallback. So the
 //! engine only has to cover common analytical queries. It declines any query that it does not support. If it hits one
@@ -26,7 +28,7 @@ mod join_runner;
 mod kernel;
 mod memory_pool;
 mod optimizer;
-mod ordered;
+mod physical;
 mod probe_slicer;
 mod query_lease;
 mod run;

@@ -6,7 +6,7 @@
 //!
 //! If a distributed plan fails before that, it runs again on the gateway alone, at the same snapshot. That outlasts the
 //! failure of a worker, and raises an error of the query itself with its SQLSTATE, which does not cross the network.
-//! A plan that runs out of memory runs again with partitioned joins, which spill unless they must keep an order.
+//! A plan that runs out of memory runs again with partitioned joins, which spill.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! DataFusion's configuration and optimizer rules. They do not depend on the statement, so they are built once.
+//! DataFusion's configuration, and the allow lists of its rules. They do not depend on the statement, so they are built
+//! once. A rule that is not named here never runs, whatever a release of DataFusion adds.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,11 +8,10 @@ use datafusion::{
     common::{DFSchema, Result},
     config::{ConfigNonZeroUsize, ConfigOptions},
     execution::{SessionState, SessionStateBuilder, SessionStateDefaults, runtime_env::RuntimeEnv},
-    functions_aggregate::{count::count_udaf, sum::sum_udaf},
-    logical_expr::Expr,
-    optimizer::Optimizer,
-    physical_expr::PhysicalExpr,
-    physical_optimizer::optimizer::PhysicalOptimizer,
+    logical_expr::{Expr, physical_planning_context::PhysicalPlanningContext},
+    optimizer::{OptimizerRule, common_subexpr_eliminate::CommonSubexprEliminate},
+    physical_expr::{PhysicalExpr, create_physical_expr},
+    physical_optimizer::{PhysicalOptimizerRule, ensure_coop::EnsureCooperative},
     prelude::SessionConfig,
 };
 
@@ -24,25 +24,22 @@ pub const BATCH_ROWS: usize = 8192;
 /// A number of rows that no result reaches, so that a limit from here on has no effect.
 pub const UNREACHABLE_ROWS: usize = 1 << 60;
 
-/// DataFusion's optimizer rules that are disabled because they never apply to FlareDB's plans. Leaving them out saves
-/// planning time.
-const IDLE_RULES: [&str; 11] = [
-    // The binder never produces the expressions that these rules rewrite: set comparisons and struct field accesses.
-    "rewrite_set_comparison",
-    "extract_leaf_expressions",
-    "push_down_leaf_projections",
-    // DataFusion's configuration options turn these rules off anyway.
-    "filter_null_join_keys",
-    "unions_to_filter",
-    "HashJoinBuffering",
-    "FilterPushdown(Post)",
-    // These rules need support that `RegionScan` lacks: physical filter pushdown, exact statistics, sort pushdown.
-    "FilterPushdown",
-    "aggregate_statistics",
-    "PushdownSort",
-    // `join_order` and `join_mode` choose the sides and modes of joins.
-    "join_selection",
-];
+/// Returns DataFusion's logical rules that run.
+fn logical_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
+    vec![
+        // Computes an expression once if one operator has it several times. It only compares expressions, and leaves
+        // those in place that CASE, AND or OR may skip.
+        Arc::new(CommonSubexprEliminate::new()),
+    ]
+}
+
+/// Returns DataFusion's physical rules that run.
+fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    vec![
+        // Makes each leaf and exchange yield its thread, so that a query can be cancelled. It changes no row.
+        Arc::new(EnsureCooperative::new()),
+    ]
+}
 
 /// The parts of DataFusion that are used for planning.
 pub struct PlannerStates {
@@ -56,24 +53,13 @@ pub static STATES: LazyLock<PlannerStates> = LazyLock::new(PlannerStates::new);
 
 impl PlannerStates {
     fn new() -> Self {
-        let mut logical = Optimizer::new().rules;
-        let mut physical = PhysicalOptimizer::new().rules;
-        logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
-        physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
-        // DataFusion lists `ProjectionPushdown` twice. Drop the second run, which only moves projections past limits.
-        if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
-            physical.remove(second);
-        }
-
         // DataFusion's default functions and file formats are not registered, which keeps them out of the binary. The
         // binder calls the functions that it needs directly, not by name.
         let state = SessionStateBuilder::new()
             .with_config(SessionConfig::from(options()))
-            // DataFusion's optimizer looks up `count` and `sum` by name, so they must be registered.
-            .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
-            .with_optimizer_rules(logical)
-            .with_physical_optimizer_rules(physical)
+            .with_optimizer_rules(logical_rules())
+            .with_physical_optimizer_rules(physical_rules())
             .build();
 
         let series = SessionStateDefaults::default_table_functions()
@@ -94,18 +80,18 @@ pub fn options() -> ConfigOptions {
     options.execution.max_spill_file_size_bytes = ConfigNonZeroUsize::try_new(1).expect("not zero");
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
 
-    // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
-    // All partitions of a join share one hash table, so its larger input need not be repartitioned.
-    options.optimizer.repartition_joins = false;
-    // `RegionScan` does not support dynamic filters, which change while the plan runs.
-    options.optimizer.enable_dynamic_filter_pushdown = false;
-    // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
-    options.optimizer.enable_round_robin_repartition = false;
+    options.optimizer.skip_failed_rules = false;
 
-    // DataFusion would check that an aggregate's logical and physical schemas match, including field metadata. That
-    // metadata holds the PostgreSQL types, and may differ between the two plans.
-    options.execution.skip_physical_aggregate_schema_check = true;
+    // The other options of the optimizer belong to rules that do not run, or to DataFusion's physical planner.
+    // Operators also read these.
+    options.optimizer.enable_dynamic_filter_pushdown = false;
+    options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
+    options.optimizer.enable_join_dynamic_filter_pushdown = false;
+    options.optimizer.enable_topk_dynamic_filter_pushdown = false;
+    options.optimizer.enable_topk_aggregation = false;
+    options.optimizer.enable_distinct_aggregation_soft_limit = false;
+    options.optimizer.prefer_existing_sort = false;
     options
 }
 
@@ -127,21 +113,33 @@ pub fn series(arguments: &[Expr]) -> Result<Arc<dyn TableProvider>> {
 }
 
 /// Compiles one expression over rows of `schema`.
-pub fn physical_expr(expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
-    STATES.state.create_physical_expr(expr, schema)
+pub fn physical_expr(expr: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
+    create_physical_expr(expr, schema, STATES.state.execution_props(), &PhysicalPlanningContext::default())
 }
 
 #[cfg(test)]
 mod tests {
+    use datafusion::config::ExtensionOptions;
+    use datafusion_distributed::DistributedConfig;
+
     use super::*;
 
+    /// Fails when a release adds an option or changes a default. Read what the option does, set it if it matters, and
+    /// only then change the list.
     #[test]
-    fn each_idle_rule_is_one_of_datafusions() {
-        let logical = Optimizer::new().rules;
-        let physical = PhysicalOptimizer::new().rules;
-        let names =
-            Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
-        assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");
-        assert_eq!(names.iter().filter(|name| **name == "ProjectionPushdown").count(), 2);
+    fn the_options_of_the_libraries_are_the_reviewed_ones() {
+        let is_relevant = |key: &str| {
+            let is_ignored =
+                ["parquet", "target_partitions", "planning_concurrency"].iter().any(|part| key.contains(part));
+            (key.starts_with("datafusion.execution.") || key.starts_with("datafusion.optimizer.")) && !is_ignored
+        };
+        let of_datafusion = ConfigOptions::new().entries().into_iter().filter(|entry| is_relevant(&entry.key));
+        let entries = of_datafusion.chain(DistributedConfig::default().entries());
+
+        let defaults = Vec::from_iter(entries.map(|entry| {
+            let name = entry.key.rsplit('.').next().unwrap();
+            format!("{name}={}", entry.value.as_deref().unwrap_or_default())
+        }));
+        assert_eq!(defaults, Vec::from_iter(include_str!("../reviewed_options.txt").lines()));
     }
 }

@@ -32,7 +32,8 @@ use crate::{
     export::ParquetExport,
     memory_pool::task_context,
     optimizer::{self, join_mode},
-    state::TARGET_PARTITIONS,
+    physical,
+    state::{STATES, TARGET_PARTITIONS},
     subplan::Step,
 };
 
@@ -119,7 +120,7 @@ impl StepRunner {
     }
 
     fn state(&self, partitions: usize) -> SessionState {
-        let mut state = optimizer::physical_state();
+        let mut state = STATES.state.clone();
         state.config_mut().set_extension(Arc::new(self.input.reader.clone()));
         state.config_mut().options_mut().execution.target_partitions = partitions;
         state
@@ -145,7 +146,7 @@ impl StepRunner {
         } else {
             logical.clone()
         };
-        let mut physical = optimizer::physical_plan(&marked, &self.state(partitions)).await?;
+        let mut physical = physical::plan(&marked, &self.state(partitions)).await?;
 
         let is_broadcast =
             |join: &HashJoinExec| *join.partition_mode() == PartitionMode::CollectLeft && !join.null_aware;

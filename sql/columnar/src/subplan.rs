@@ -7,16 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
-use async_trait::async_trait;
+use arrow::{
+    array::{RecordBatch, RecordBatchOptions},
+    datatypes::{Field, Schema},
+};
 use datafusion::{
-    catalog::Session,
     common::{DFSchemaRef, Result, tree_node::TreeNodeRecursion},
     execution::{SendableRecordBatchStream, TaskContext},
-    logical_expr::{
-        Expr, Extension, LogicalPlan, UserDefinedLogicalNode, UserDefinedLogicalNodeCore,
-        physical_planning_context::PhysicalPlanningContext,
-    },
+    logical_expr::{Expr, Extension, LogicalPlan, UserDefinedLogicalNodeCore},
     physical_expr::{EquivalenceProperties, PhysicalExpr},
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
@@ -24,7 +22,6 @@ use datafusion::{
         execution_plan::{Boundedness, EmissionType, SchedulingType},
         stream::RecordBatchStreamAdapter,
     },
-    physical_planner::{ExtensionPlanner, PhysicalPlanner},
 };
 use table::spill::Reservation;
 
@@ -130,37 +127,22 @@ impl UserDefinedLogicalNodeCore for Subplan {
     }
 }
 
-/// Plans a [`Subplan`] that has run as a [`SubplanScan`].
-pub struct SubplanPlanner;
-
-#[async_trait]
-impl ExtensionPlanner for SubplanPlanner {
-    async fn plan_extension(
-        &self,
-        _planner: &dyn PhysicalPlanner,
-        node: &dyn UserDefinedLogicalNode,
-        _logical_inputs: &[&LogicalPlan],
-        _physical_inputs: &[Arc<dyn ExecutionPlan>],
-        _session: &dyn Session,
-        _context: &PhysicalPlanningContext,
-    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let Some(Subplan { schema, source: SubplanSource::Result(result) }) = node.as_any().downcast_ref() else {
-            return Ok(None);
-        };
-
-        let order = EquivalenceProperties::new(schema.inner().clone());
-        let partitions = Partitioning::UnknownPartitioning(1);
-        let properties = PlanProperties::new(order, partitions, EmissionType::Incremental, Boundedness::Bounded);
-        let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
-        Ok(Some(Arc::new(SubplanScan { result: Arc::clone(result), properties })))
-    }
-}
-
 /// The operator that returns the rows of a [`SubplanResult`]. It always runs on the gateway.
 pub struct SubplanScan {
     /// The rows.
     pub result: Arc<SubplanResult>,
     properties: Arc<PlanProperties>,
+}
+
+impl SubplanScan {
+    /// Creates a scan of `result`, with the columns of `schema`.
+    pub fn new(result: Arc<SubplanResult>, schema: &DFSchemaRef) -> Self {
+        let fields = schema.fields().iter().map(|field| Field::clone(field).with_nullable(true));
+        let order = EquivalenceProperties::new(Arc::new(Schema::new(Vec::from_iter(fields))));
+        let partitions = Partitioning::UnknownPartitioning(1);
+        let properties = PlanProperties::new(order, partitions, EmissionType::Incremental, Boundedness::Bounded);
+        SubplanScan { result, properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)) }
+    }
 }
 
 impl fmt::Debug for SubplanScan {

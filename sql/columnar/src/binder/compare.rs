@@ -194,8 +194,7 @@ impl BoundExpr {
 
 /// Binds `IS [NOT] DISTINCT FROM` as an ordinary comparison, after encoding both operands as non-NULL bytes.
 ///
-/// DataFusion's own null-safe operator cannot be used: in a tree of joins, DataFusion applies one join's treatment of
-/// NULL keys to all the joins (`findings/datafusion_null_safe_join.sh`).
+/// So it can be a key of a hash join beside keys in which NULL matches nothing.
 pub(super) fn bind_is_distinct(not: bool, left: &BoundExpr, right: &BoundExpr) -> Option<Df> {
     let (one, other) = equality_operands(left, right)?;
     let [one, other] = [one, other].map(|expr| {

@@ -6,10 +6,7 @@ use catalog::{
     error::SqlResult,
     types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
-use datafusion::{
-    functions::core::expr_fn::coalesce,
-    logical_expr::{Expr as Df, Like, Operator, cast, expr::InList, is_null, lit, not, when},
-};
+use datafusion::logical_expr::{Case, Expr as Df, Like, Operator, cast, expr::InList, is_null, lit, not, when};
 use pg::{
     Value,
     tree::{
@@ -42,33 +39,26 @@ fn integer_digits(pg_type: PgType) -> Option<u8> {
     })
 }
 
-fn boolean_expr(expr: Df) -> BoundExpr {
+pub(super) fn boolean_expr(expr: Df) -> BoundExpr {
     BoundExpr { expr, form: PgType::Bool.plain() }
 }
 
-impl Binder<'_> {
-    /// Binds a filter condition, in which NULL and FALSE are equivalent.
-    pub(super) fn bind_condition(&mut self, expr: &Expr) -> SqlResult<Df> {
-        match &expr.kind {
-            ExprKind::Bool(BoolOp::And, parts) => {
-                let parts = parts.iter().map(|part| self.bind_condition(part)).collect::<SqlResult<Vec<_>>>()?;
-                Ok(parts.into_iter().reduce(Df::and).unwrap_or_else(|| lit(true)))
-            }
-            ExprKind::Bool(BoolOp::Not, parts) => match &parts[..] {
-                [Expr { kind: ExprKind::SubLink(subquery), .. }] => match self.bind_anti_join(subquery)? {
-                    Some(condition) => Ok(condition),
-                    None => Ok(self.bind_scalar(expr)?.expr),
-                },
-                _ => Ok(self.bind_scalar(expr)?.expr),
-            },
-            ExprKind::SubLink(subquery) => match self.bind_semi_join(subquery)? {
-                Some(condition) => Ok(condition),
-                None => Ok(self.bind_scalar(expr)?.expr),
-            },
-            _ => Ok(self.bind_scalar(expr)?.expr),
-        }
-    }
+/// Returns `CASE WHEN condition THEN value ELSE otherwise END`.
+pub(super) fn case_when(condition: Df, value: Df, otherwise: Df) -> Df {
+    Df::Case(Case::new(None, vec![(Box::new(condition), Box::new(value))], Some(Box::new(otherwise))))
+}
 
+/// Returns COALESCE of `operands` as a CASE, which evaluates an operand only for the rows that need it.
+fn coalesce(mut operands: Vec<BoundExpr>) -> Option<Df> {
+    let last = operands.pop()?.expr;
+    if operands.is_empty() {
+        return Some(last);
+    }
+    let branch = |operand: BoundExpr| (Box::new(operand.expr.clone().is_not_null()), Box::new(operand.expr));
+    Some(Df::Case(Case::new(None, operands.into_iter().map(branch).collect(), Some(Box::new(last)))))
+}
+
+impl Binder<'_> {
     /// If a lower plan node has already computed `expr`, returns the column that holds the result.
     pub(super) fn computed_column(&self, expr: &Expr) -> Option<BoundExpr> {
         let level = self.levels.last()?;
@@ -124,11 +114,10 @@ impl Binder<'_> {
             }
             ExprKind::SubLink(subquery) => Some(self.bind_sublink(subquery)?),
             ExprKind::Case(case) => Some(self.bind_case(case, expr.ty)?),
-            // DataFusion's rewrite of COALESCE duplicates each argument but the last, so nested calls would grow
-            // exponentially.
+            // The CASE has each operand but the last twice, so nested calls would grow exponentially.
             ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
                 let (parts, form) = unify_branches(self.bind_scalars(parts)?, expr.ty)?;
-                Some(BoundExpr { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
+                coalesce(parts).map(|expr| BoundExpr { expr, form })
             }
             ExprKind::Distinct { not, args, equal, .. } if compare::arrow_operator(*equal).is_some() => match &args[..]
             {
@@ -167,11 +156,7 @@ impl Binder<'_> {
         Ok(match op {
             BoolOp::Not => not(first),
             BoolOp::And => parts.fold(first, Df::and),
-            BoolOp::Or => match parts.fold(first, Df::or) {
-                // DataFusion turns equalities on one column into a list.
-                any if any.column_refs().len() == 1 => self.guard_list(any, true),
-                any => any,
-            },
+            BoolOp::Or => parts.fold(first, Df::or),
         })
     }
 
@@ -179,9 +164,9 @@ impl Binder<'_> {
     fn bind_column(&self, var: Var) -> SqlResult<BoundExpr> {
         let at = self.levels.len().checked_sub(1 + var.levels_up).ok_or_else(|| unsupported_error("this column"))?;
         let level = &self.levels[at];
-        // A subquery in FROM can only reference its parent's columns through LATERAL, which is not supported.
-        if self.levels.get(at + 1).is_some_and(|inner| inner.in_from) {
-            return Err(unsupported_error("LATERAL"));
+        let may_read_outer_row = self.levels.last().is_some_and(|innermost| innermost.may_read_outer_row);
+        if var.levels_up > usize::from(may_read_outer_row) {
+            return Err(unsupported_error("LATERAL, or a column of an outer query in this place,"));
         }
 
         let place = usize::try_from(var.attnum - 1).map_err(|_| unsupported_error("a whole row or a system column"))?;
@@ -193,18 +178,7 @@ impl Binder<'_> {
         } else {
             level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned()
         };
-        let encoded = encoded.ok_or_else(|| unsupported_error("this column"))?;
-
-        if var.levels_up == 0 {
-            return Ok(encoded);
-        }
-        match encoded.expr {
-            Df::Column(column) => {
-                let field = super::encoding::field(&column.name, encoded.form);
-                Ok(BoundExpr { expr: Df::OuterReferenceColumn(field, column), form: encoded.form })
-            }
-            _ => Err(unsupported_error("this column of an outer query")),
-        }
+        encoded.ok_or_else(|| unsupported_error("this column"))
     }
 
     fn bind_case(&mut self, case: &tree::Case, oid: u32) -> SqlResult<BoundExpr> {
@@ -264,28 +238,7 @@ impl Binder<'_> {
         }
 
         let Some(side) = side else { return Ok(Some(lit(negated))) };
-        // DataFusion takes a list of one subquery for `IN (subquery)`, which differs if that has no row.
-        if matches!(list[..], [Df::ScalarSubquery(_)]) {
-            return Ok(None);
-        }
-
-        let has_only_values = list.iter().all(|item| matches!(item, Df::Literal(value, _) if !value.is_null()));
-        Ok(Some(self.guard_list(Df::InList(InList { expr: Box::new(side), list, negated }), has_only_values)))
-    }
-
-    /// Returns `test`, an IN list, hidden from DataFusion's simplifier if that could get it wrong. It merges two lists on
-    /// one operand as sets of expressions, which overlooks NULL and items that are no constants. So only the first list
-    /// on some columns stays visible, and only if it `has_only_values` (`findings/datafusion_in_lists.sh`).
-    fn guard_list(&mut self, test: Df, has_only_values: bool) -> Df {
-        let first = self.visible_lists.iter().find(|earlier| earlier.column_refs() == test.column_refs());
-        if !has_only_values || first.is_some_and(|first| *first != test) {
-            return function::call("same", Kernel::Same, vec![boolean_expr(test)], PgType::Bool.plain());
-        }
-
-        if first.is_none() {
-            self.visible_lists.push(test.clone());
-        }
-        test
+        Ok(Some(Df::InList(InList { expr: Box::new(side), list, negated })))
     }
 
     /// Binds a function call as a vectorised DataFusion expression; `None` if it must be evaluated row by row instead.

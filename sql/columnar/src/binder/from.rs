@@ -10,7 +10,7 @@ use catalog::{ColumnDescriptor, Table, error::SqlResult, types::ColumnType};
 use datafusion::{
     common::{DFSchema, TableReference},
     datasource::{MemTable, TableProvider, provider_as_source},
-    logical_expr::{Expr as Df, JoinType, LogicalPlan, LogicalPlanBuilder, cast, lit},
+    logical_expr::{Expr as Df, JoinType, LogicalPlan, LogicalPlanBuilder, Union, cast, lit},
 };
 use pg::{
     Value,
@@ -91,7 +91,7 @@ impl Binder<'_> {
                 let (mut plan, columns) = self.bind_relation(&query.relations[*at])?;
                 self.level().relations[*at] = columns;
                 for policy in &query.relations[*at].policies {
-                    plan = add_pushdown_barrier(plan.filter(self.bind_condition(policy)?).map_err(from_datafusion)?)?;
+                    plan = add_pushdown_barrier(self.add_conditions(plan, [policy])?)?;
                 }
                 return Ok(plan);
             }
@@ -107,18 +107,16 @@ impl Binder<'_> {
             JoinKind::Full => JoinType::Full,
         };
 
-        let has_subquery =
-            |on: &Expr| on.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some();
-        match &join.on {
-            None if kind == JoinType::Inner => left.cross_join(right),
-            None => left.join_on(right, kind, [lit(true)]),
-            // DataFusion turns subqueries into joins only in filters, not in join conditions.
-            Some(on) if kind == JoinType::Inner && has_subquery(on) => {
-                left.cross_join(right).map_err(from_datafusion)?.filter(self.bind_condition(on)?)
-            }
-            Some(on) => left.join_on(right, kind, [self.bind_condition(on)?]),
+        if kind == JoinType::Inner {
+            return self.add_conditions(left.cross_join(right).map_err(from_datafusion)?, &join.on);
         }
-        .map_err(from_datafusion)
+
+        let condition = match &join.on {
+            Some(on) => self.bind_scalar(on)?.expr,
+            None => lit(true),
+        };
+        self.refuse_subqueries()?;
+        left.join_on(right, kind, [condition]).map_err(from_datafusion)
     }
 
     fn bind_relation(&mut self, relation: &Relation) -> SqlResult<BoundFromItem> {
@@ -133,7 +131,7 @@ impl Binder<'_> {
                 self.bind_shared(at, subquery)
             }
             Relation { subquery: Some(subquery), .. } => {
-                let source = self.bind_from_subquery(subquery)?;
+                let source = self.bind_query(subquery)?;
                 let plan =
                     if relation.is_barrier { add_pushdown_barrier(source.plan.into())? } else { source.plan.into() };
                 Ok((plan, source.columns))
@@ -158,7 +156,7 @@ impl Binder<'_> {
         let (plan, forms) = match self.shared_queries[at].plan.clone() {
             Some(plan) => plan,
             None => {
-                let source = self.bind_from_subquery(query)?;
+                let source = self.bind_query(query)?;
                 let (plan, columns) = self.add_projection(source.plan.into(), source.columns)?;
                 let plan = Arc::new(plan.build().map_err(from_datafusion)?);
                 let forms = columns.iter().map(|column| column.form).collect();
@@ -183,27 +181,27 @@ impl Binder<'_> {
 
     /// Builds a UNION ALL over the scans of a table's partitions, or of a table and its inheritance children.
     fn scan_member_tables(&mut self, columnar_table: &ColumnarTable) -> SqlResult<BoundFromItem> {
-        let mut all: Option<BoundFromItem> = None;
+        let mut inputs = Vec::new();
+        let mut outputs = Vec::<BoundExpr>::new();
         for oid in &columnar_table.members {
             let member = self.block.tables.get(oid).ok_or_else(|| unsupported_error("such a table"))?;
-            let (plan, columns) = self.scan_table(member, &columnar_table.table)?;
-            all = Some(match all {
-                None => self.add_projection(plan, columns)?,
-                Some((first, names)) => {
-                    // A union takes its column names from its first input.
-                    let aliased = columns
-                        .into_iter()
-                        .zip(&names)
-                        .map(|(encoded, name)| encoded.expr.alias(name.expr.to_string()));
-                    let plan = plan
-                        .project(aliased.collect::<Vec<_>>())
-                        .and_then(LogicalPlanBuilder::build)
-                        .map_err(from_datafusion)?;
-                    (first.union(plan).map_err(from_datafusion)?, names)
-                }
-            });
+            let (mut plan, columns) = self.scan_table(member, &columnar_table.table)?;
+            if inputs.is_empty() {
+                (plan, outputs) = self.add_projection(plan, columns)?;
+            } else {
+                // A union takes its column names from its first input.
+                let aliased =
+                    columns.into_iter().zip(&outputs).map(|(encoded, name)| encoded.expr.alias(name.expr.to_string()));
+                plan = plan.project(aliased.collect::<Vec<_>>()).map_err(from_datafusion)?;
+            }
+            inputs.push(Arc::new(plan.build().map_err(from_datafusion)?));
         }
-        all.ok_or_else(|| unsupported_error("a table without members"))
+
+        if let [only] = &inputs[..] {
+            return Ok((LogicalPlan::clone(only).into(), outputs));
+        }
+        let union = Union::try_new_with_loose_types(inputs).map_err(from_datafusion)?;
+        Ok((LogicalPlan::Union(union).into(), outputs))
     }
 
     /// Builds a scan of the table `stored`. `named_table` is the table in the FROM clause: `stored` itself, or an
@@ -211,9 +209,6 @@ impl Binder<'_> {
     fn scan_table(&mut self, stored: &ColumnarTable, named_table: &Table) -> SqlResult<BoundFromItem> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.unique_name(base_name(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
-        // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
-        // join.
-        let provider = if self.level().is_correlated_scalar { provider.with_key() } else { provider };
         let plan = scan("t", Arc::new(provider))?;
 
         let scanned = plan.schema().columns();
@@ -277,8 +272,7 @@ fn scan(name: &'static str, rows: Arc<dyn TableProvider>) -> SqlResult<LogicalPl
     LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(rows), None).map_err(from_datafusion)
 }
 
-/// Stops DataFusion from pushing outer filters into `plan`. It does so by adding a huge LIMIT, because DataFusion never
-/// pushes a filter below a limit. The physical plan does not have that limit.
+/// Keeps outer conditions out of `plan` by a huge LIMIT, which no condition passes. The physical plan does not have it.
 fn add_pushdown_barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
     plan.limit(0, Some(state::UNREACHABLE_ROWS)).map_err(from_datafusion)
 }

@@ -31,7 +31,7 @@ use super::{
     interpreter::Interpreter,
 };
 use crate::{
-    failure::{external, from_datafusion},
+    failure::{external, from_datafusion, several_rows},
     kernel::{
         float_key::{exact_float_key, float_key, float_of_key},
         jsonb,
@@ -60,9 +60,10 @@ pub(super) enum Kernel {
     Scale,
     /// Converts sums of 256-bit decimals back to numerics; see [`wide_sum::numerics`].
     WideSum,
-    /// Returns its argument unchanged. Wrapping a column in it keeps DataFusion's optimizer from recognising the
-    /// column.
+    /// Returns its argument unchanged.
     Same,
+    /// Returns the first value of a scalar subquery. Fails with 21000 if the second argument, its row count, exceeds 1.
+    OnlyRow,
     /// Converts a value to another representation of the same SQL type.
     Convert,
     /// Encodes a value as a byte key that sorts like the value.
@@ -116,9 +117,9 @@ pub fn placeholder(null: ScalarValue) -> Df {
 /// Whether an expression may raise an error for some row.
 pub fn may_fail(expr: &Df) -> bool {
     let is_harmless = |function: &dyn ScalarUDFImpl| {
-        function
-            .downcast_ref::<PgFunction>()
-            .is_some_and(|pg_function| !matches!(pg_function.kernel, Kernel::Interpret(_) | Kernel::Distance(_)))
+        function.downcast_ref::<PgFunction>().is_some_and(|pg_function| {
+            !matches!(pg_function.kernel, Kernel::Interpret(_) | Kernel::Distance(_) | Kernel::OnlyRow)
+        })
     };
     let fails = |expr: &Df| matches!(expr, Df::ScalarFunction(call) if !is_harmless(call.func.inner().as_ref()));
     expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)
@@ -280,7 +281,10 @@ impl PgFunction {
             Kernel::WideDecimal => wide_sum::decimals(arguments[0].as_binary()),
             Kernel::Scale => Ok(wide_sum::scales(arguments[0].as_binary())),
             Kernel::WideSum => wide_sum::numerics(arguments[0].as_primitive(), arguments[1].as_primitive()),
-            Kernel::Same => Ok(Arc::clone(&arguments[0])),
+            Kernel::OnlyRow if arguments[1].as_primitive::<Int64Type>().iter().any(|rows| rows > Some(1)) => {
+                Err(several_rows())
+            }
+            Kernel::Same | Kernel::OnlyRow => Ok(Arc::clone(&arguments[0])),
             Kernel::Convert => column_of([values_of(&arguments[0], self.argument_types[0])], self.result_type),
             Kernel::Key if is_enum(self.result_type) => {
                 MemoKey::Bytes.apply(&arguments[0], &pg::Zone::utc(), |labels| self.encode_keys(labels))

@@ -29,7 +29,7 @@ use pg::{
 use super::{
     Binder, column,
     encoding::{BoundExpr, column_type_of, data_type, numeric_type},
-    expr::COUNT,
+    expr::{COUNT, case_when},
     from_datafusion,
     function::{
         Kernel, {self},
@@ -60,9 +60,14 @@ enum AggregatePlan {
 }
 
 impl Binder<'_> {
-    /// Adds the query's aggregation to `plan`. Fails with 0A000 if an aggregate has no DataFusion equivalent.
-    pub(super) fn bind_grouping(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
-        let mut keys = Vec::new();
+    /// Adds the query's aggregation to `plan`, grouped by `keys` and its GROUP BY. Fails with 0A000 if an aggregate has
+    /// no DataFusion equivalent.
+    pub(super) fn bind_grouping(
+        &mut self,
+        query: &Query,
+        plan: LogicalPlanBuilder,
+        mut keys: Vec<Df>,
+    ) -> SqlResult<LogicalPlanBuilder> {
         let mut calls = Vec::new();
         let mut computed_exprs = Vec::new();
         for item in &query.grouping.keys {
@@ -70,7 +75,7 @@ impl Binder<'_> {
             let value = self.bind_scalar(expr)?;
             let name = self.name_for(&value.expr);
             if value.is_its_group_key() {
-                keys.push(group_key(&value, &plan).alias(&name));
+                keys.push(value.expr.alias(&name));
             } else {
                 let key = self.unique_name("key");
                 keys.push(value.key()?.alias(key));
@@ -111,22 +116,23 @@ impl Binder<'_> {
             calls.push(expr_fn::count(lit(1_i64)).alias(name));
         }
 
+        let plan = self.join_subqueries(plan)?;
         let level = self.level();
         level.computed_exprs = computed_exprs;
         level.grouped = true;
-
-        // Work around a bug in DataFusion: it pushes a condition without columns below an ungrouped aggregate, which
-        // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
-        let has_conditions = query.grouping.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
-        let needs_barrier = keys.is_empty() && has_conditions;
-        let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
-        if needs_barrier { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }
+        plan.aggregate(keys, calls).map_err(from_datafusion)
     }
 
-    /// Appends an aggregate call to `calls`, and returns its output column.
+    /// Appends an aggregate call to `calls`, and returns its value.
     fn add_call(&mut self, call: Df, form: ColumnType, calls: &mut Vec<Df>) -> BoundExpr {
         let name = self.unique_name(if let Df::AggregateFunction(call) = &call { call.func.name() } else { "value" });
+        let is_count = matches!(&call, Df::AggregateFunction(call) if call.func == count_udaf());
         calls.push(call.alias(&name));
+
+        // All other aggregates are NULL for an empty group.
+        if is_count && self.level().is_left_joined {
+            return BoundExpr { expr: case_when(column(&name).is_null(), lit(0_i64), column(&name)), form };
+        }
         BoundExpr { expr: column(&name), form }
     }
 
@@ -178,11 +184,11 @@ impl Binder<'_> {
             return Ok(None);
         }
 
-        let filter = aggregate.filter.as_deref().map(|filter| self.bind_condition(filter)).transpose()?;
+        let filter = aggregate.filter.as_deref().map(|filter| self.bind_scalar(filter)).transpose()?;
         let argument = aggregate.args.first().map(|argument| self.bind_scalar(argument)).transpose()?;
         let distinct = !aggregate.distinct.is_empty();
         let call = |function: Arc<AggregateUDF>, argument: Df| {
-            let filter = filter.clone().map(Box::new);
+            let filter = filter.as_ref().map(|filter| Box::new(filter.expr.clone()));
             Df::AggregateFunction(AggregateFunction::new_udf(
                 function,
                 vec![argument],
@@ -198,19 +204,6 @@ impl Binder<'_> {
         } else {
             Ok(argument.and_then(|argument| plan_percentile(name, aggregate, &argument, &call)))
         }
-    }
-}
-
-/// Returns the expression to use as a group key for `value` over `input`.
-///
-/// If `input` has unique columns, `value` is wrapped in an identity function, to work around a DataFusion bug.
-/// DataFusion assumes that a unique column of one join side determines all other columns, and so drops sort and group
-/// keys (`findings/datafusion_group_order.sh`).
-pub(super) fn group_key(value: &BoundExpr, input: &LogicalPlanBuilder) -> Df {
-    if input.schema().functional_dependencies().is_empty() {
-        value.expr.clone()
-    } else {
-        function::call("same", Kernel::Same, vec![value.clone()], value.form)
     }
 }
 

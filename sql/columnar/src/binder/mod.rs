@@ -12,7 +12,7 @@
 //! | `interpreter` | expressions that `pg::eval` computes |
 //! | `function` | our functions in DataFusion's expressions |
 //! | `wire` | the encoding of those functions for other nodes |
-//! | `subquery` | subqueries in expressions |
+//! | `subquery` | subqueries in expressions, as joins |
 //! | `group`, `window`, `sets` | GROUP BY, windows, set operations, DISTINCT |
 
 mod compare;
@@ -45,7 +45,7 @@ use planner::plan::ColumnarBlock;
 
 use self::encoding::BoundExpr;
 pub use self::function::{key_operand, may_fail, placeholder, row_cost};
-use crate::{failure::from_datafusion, ordered::OrderedSubquery};
+use crate::failure::from_datafusion;
 
 /// A query block translated to a DataFusion logical plan by [`bind`].
 pub struct BoundBlock {
@@ -82,7 +82,6 @@ pub fn bind(
         case_operands: Default::default(),
         subquery_columns: Default::default(),
         reads_settings: false,
-        visible_lists: Vec::new(),
         shared_queries: from::shared_queries(&query),
     };
 
@@ -111,8 +110,6 @@ struct Binder<'a> {
     subquery_columns: Vec<BoundExpr>,
     /// Whether an expression bound so far may depend on session settings; see [`BoundBlock::reads_settings`].
     reads_settings: bool,
-    /// The IN lists that DataFusion's simplifier may see.
-    visible_lists: Vec<Df>,
     /// The WITH queries that are computed once for all their references.
     shared_queries: Vec<from::SharedQuery>,
 }
@@ -127,15 +124,18 @@ struct QueryScope {
     /// Whether GROUP BY has been applied. Expressions can then read only the group keys and aggregates in
     /// `computed_exprs`.
     grouped: bool,
-    /// Whether this query is a subquery in FROM.
-    in_from: bool,
-    /// Whether this query is a scalar subquery that reads an outer row.
-    is_correlated_scalar: bool,
+    /// Whether the expression being bound may read the row of the query directly around this one.
+    may_read_outer_row: bool,
+    /// Whether this query's groups are the right input of a left join, which has NULLs in place of an empty group.
+    is_left_joined: bool,
+    /// The correlated subqueries in the expressions that have been bound, but are not yet a part of the plan.
+    pending_joins: Vec<subquery::PendingJoin>,
 }
 
-/// Returns a column name without the `#n` suffix that [`Binder::unique_name`] adds.
+/// Returns a column name without the `#n` suffix that [`Binder::unique_name`] adds. Names that start with `__` are
+/// left to DataFusion.
 fn base_name(name: &str) -> &str {
-    name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
+    name.split('#').next().filter(|stem| !stem.is_empty() && !stem.starts_with("__")).unwrap_or("value")
 }
 
 /// A bound query or subquery: its DataFusion plan, and an expression for each output column.
@@ -160,7 +160,7 @@ impl Binder<'_> {
     /// Returns a unique column name derived from `expr`, to keep EXPLAIN readable.
     fn name_for(&mut self, expr: &Df) -> String {
         let like = match expr {
-            Df::Column(column) | Df::OuterReferenceColumn(_, column) => &column.name,
+            Df::Column(column) => &column.name,
             Df::ScalarFunction(call) => call.func.name(),
             Df::Cast(cast) => return self.name_for(&cast.expr),
             _ => "",
@@ -202,11 +202,6 @@ impl Binder<'_> {
         self.with_level(QueryScope::default(), |binder| binder.bind_clauses(query))
     }
 
-    /// Binds a subquery in FROM, which cannot reference the other FROM items.
-    fn bind_from_subquery(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        self.with_level(QueryScope { in_from: true, ..QueryScope::default() }, |binder| binder.bind_clauses(query))
-    }
-
     fn with_level<T>(&mut self, level: QueryScope, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.levels.push(level);
         let bound = bind(self);
@@ -215,31 +210,23 @@ impl Binder<'_> {
     }
 
     fn bind_clauses(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        if query.limit_clause.with_ties || !query.grouping.sets.is_empty() || query.has_target_srfs() {
-            return Err(unsupported_error("WITH TIES, a grouping set or a set-returning function"));
-        }
-        if pg::collation::merges_texts(query) {
-            return Err(unsupported_error("grouping under a nondeterministic collation"));
-        }
+        check_clauses(query)?;
 
         let mut plan = match &query.set_op {
             Some(op) => self.bind_set_query(query, op)?,
             None => self.bind_from(query)?,
         };
-        if let Some(filter) = &query.filter {
-            plan = plan.filter(self.bind_condition(filter)?).map_err(from_datafusion)?;
-        }
+        plan = self.add_conditions(plan, &query.filter)?;
 
         if query.grouping.is_grouped {
-            plan = self.bind_grouping(query, plan)?;
+            plan = self.bind_grouping(query, plan, Vec::new())?;
         }
-        if let Some(having) = &query.grouping.having {
-            plan = plan.filter(self.bind_condition(having)?).map_err(from_datafusion)?;
-        }
+        plan = self.add_conditions(plan, &query.grouping.having)?;
 
         let plan = self.bind_windows(query, plan)?;
         let targets =
             query.targets.iter().map(|target| self.bind_scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
+        let plan = self.join_subqueries(plan)?;
         let (mut plan, mut columns) = self.add_projection(plan, targets)?;
 
         if query.distinct_clause.is_on {
@@ -276,13 +263,7 @@ impl Binder<'_> {
         }
 
         let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
-        let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
-        // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
-        if constant_limit(query.limit_clause.count.as_ref())?.is_none() && self.level().in_from {
-            Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into())
-        } else {
-            Ok(plan)
-        }
+        plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)
     }
 
     /// Returns the sort key for an item of `query`, whose target has been bound to `value`.
@@ -299,6 +280,17 @@ impl Binder<'_> {
         }
         Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
     }
+}
+
+/// Fails with 0A000 if `query` has a clause that the engine lacks.
+fn check_clauses(query: &Query) -> SqlResult<()> {
+    if query.limit_clause.with_ties || !query.grouping.sets.is_empty() || query.has_target_srfs() {
+        return Err(unsupported_error("WITH TIES, a grouping set or a set-returning function"));
+    }
+    if pg::collation::merges_texts(query) {
+        return Err(unsupported_error("grouping under a nondeterministic collation"));
+    }
+    Ok(())
 }
 
 /// Returns the value of a constant LIMIT or OFFSET; `None` if it is NULL or absent.

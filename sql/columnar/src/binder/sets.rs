@@ -21,7 +21,6 @@ use super::{
     encoding::{BoundExpr, column_type_of, unify_branches},
     from_datafusion,
     function::{self, Kernel},
-    group::group_key,
     unsupported_error,
 };
 
@@ -42,7 +41,7 @@ impl Binder<'_> {
             SetTree::Leaf(at) => {
                 let subquery =
                     query.relations[*at].subquery.as_ref().ok_or_else(|| unsupported_error("this set operation"))?;
-                self.bind_from_subquery(subquery)
+                self.bind_query(subquery)
             }
         }
     }
@@ -148,7 +147,7 @@ impl Binder<'_> {
             .position(|key| key.target == at)
         {
             // For a DISTINCT ON key, output the aggregation's group key directly, not its copy in the packed row.
-            // DataFusion can then push a filter on this column below the aggregation.
+            // A condition on this column can then move below the aggregation.
             Some(key) if part.is_its_group_key() => keys[key].clone(),
             _ => BoundExpr {
                 expr: function::call(
@@ -188,7 +187,7 @@ impl Binder<'_> {
             if !is_key(at) {
                 calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
             } else if encoded.is_its_group_key() {
-                keys.push(group_key(&encoded, &plan).alias(&name));
+                keys.push(encoded.expr.alias(&name));
             } else {
                 // Equal values may differ in representation (1.0 and 1.00), so group by the key and output the first
                 // value.

@@ -78,11 +78,11 @@ impl Binder<'_> {
             return Ok(plan);
         }
 
+        let mut plan = self.join_subqueries(plan)?;
         let input_columns: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
         let (mut exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
-        // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
-        let mut plan = plan;
+        // Build one window node per sort order. A node sorts its input once, for all its functions.
         while let Some(keys) = exprs.first().map(sort_keys) {
             let same_order = Vec::from_iter(exprs.extract_if(.., |expr| sort_keys(expr) == keys));
             plan = plan.window(same_order).map_err(from_datafusion)?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use arrow::compute::SortOptions;
 use catalog::types::{ColumnType, PgType};
 use datafusion::{
-    functions::core::coalesce,
     functions_aggregate::{
         average::avg_udaf,
         bool_and_or::{bool_and_udaf, bool_or_udaf},
@@ -41,11 +40,12 @@ const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::
 const INTERVAL_STYLES: [IntervalStyle; 4] =
     [IntervalStyle::Postgres, IntervalStyle::PostgresVerbose, IntervalStyle::SqlStandard, IntervalStyle::Iso8601];
 /// The kernels without parameters. Like the values of the lists above, they are encoded by their position.
-const PLAIN_KERNELS: [Kernel; 10] = [
+const PLAIN_KERNELS: [Kernel; 11] = [
     Kernel::WideDecimal,
     Kernel::Scale,
     Kernel::WideSum,
     Kernel::Same,
+    Kernel::OnlyRow,
     Kernel::Convert,
     Kernel::Key,
     Kernel::NullSafe,
@@ -59,7 +59,6 @@ type TypeMessage = (u32, i32);
 
 #[derive(Serialize, Deserialize)]
 enum FunctionMessage {
-    Coalesce,
     Summand,
     Arithmetic(usize),
     Kernel { name: String, kernel: KernelMessage, arguments: Vec<TypeMessage>, result: TypeMessage },
@@ -302,8 +301,6 @@ pub fn encode_scalar(function: &ScalarUDF) -> Option<Vec<u8>> {
         FunctionMessage::Arithmetic(position(&OPERATORS, &arithmetic.operator())?)
     } else if inner.is::<Summand>() {
         FunctionMessage::Summand
-    } else if *function == *coalesce() {
-        FunctionMessage::Coalesce
     } else {
         return None;
     };
@@ -314,7 +311,6 @@ pub fn encode_scalar(function: &ScalarUDF) -> Option<Vec<u8>> {
 pub fn decode_scalar(bytes: &[u8]) -> Option<Arc<ScalarUDF>> {
     let decode_type = |(oid, type_mod)| Some(ColumnType { pg_type: PgType::of_column(oid)?, type_mod });
     Some(Arc::new(match serde_json::from_slice(bytes).ok()? {
-        FunctionMessage::Coalesce => return Some(coalesce()),
         FunctionMessage::Summand => Summand::function(),
         FunctionMessage::Arithmetic(at) => Arithmetic::function(*OPERATORS.get(at)?),
         FunctionMessage::Kernel { name, kernel, arguments, result } => {

@@ -27,6 +27,7 @@ use crate::{
     binder::wire as functions,
     export::ParquetExport,
     join_runner::JoinRunner,
+    physical::PropertyBarrier,
     probe_slicer::ProbeSlicer,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
@@ -48,6 +49,15 @@ struct OperatorMessage {
     join_can_spill: Option<bool>,
     #[prost(bool, tag = "4")]
     is_probe_slicer: bool,
+    #[prost(message, optional, tag = "5")]
+    barrier: Option<BarrierMessage>,
+}
+
+/// A [`PropertyBarrier`].
+#[derive(Message)]
+struct BarrierMessage {
+    #[prost(uint32, repeated, tag = "1")]
+    order: Vec<u32>,
 }
 
 /// A [`RegionScan`], with the fields of its [`ScanShape`].
@@ -224,18 +234,21 @@ impl PhysicalExtensionCodec for PlanCodec {
         });
         let join_can_spill = node.downcast_ref::<JoinRunner>().map(|runner| runner.can_spill);
         let is_probe_slicer = node.is::<ProbeSlicer>();
+        let barrier =
+            node.downcast_ref::<PropertyBarrier>().map(|barrier| BarrierMessage { order: to_numbers(&barrier.order) });
 
         if scan.is_none()
             && export.is_none()
             && join_can_spill.is_none()
             && !is_probe_slicer
+            && barrier.is_none()
             && !node.is::<SubplanScan>()
         {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
 
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
-        bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer }.encode_to_vec());
+        bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer, barrier }.encode_to_vec());
         Ok(())
     }
 
@@ -257,6 +270,9 @@ impl PhysicalExtensionCodec for PlanCodec {
                 Ok(Arc::new(JoinRunner::new(Arc::clone(input), can_spill)))
             }
             (OperatorMessage { is_probe_slicer: true, .. }, [input]) => Ok(Arc::new(ProbeSlicer(Arc::clone(input)))),
+            (OperatorMessage { barrier: Some(BarrierMessage { order }), .. }, [input]) => {
+                Ok(Arc::new(PropertyBarrier::try_new(Arc::clone(input), to_positions(&order))?))
+            }
             _ => Err(malformed_error()),
         }
     }

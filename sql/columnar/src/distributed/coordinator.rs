@@ -18,7 +18,6 @@ use datafusion::{
     execution::{TaskContext, context::QueryPlanner},
     logical_expr::LogicalPlan,
     physical_expr::{PhysicalExpr, expressions::Column},
-    physical_optimizer::{PhysicalOptimizerRule, sanity_checker::SanityCheckPlan},
     physical_plan::{
         ExecutionPlan, ExecutionPlanProperties, Partitioning,
         coalesce_partitions::CoalescePartitionsExec,
@@ -140,9 +139,10 @@ impl Coordinator {
             return Ok(());
         }
 
-        let plan = for_workers(view, &step.physical)
-            .inspect_err(|error| tracing::debug!(%error, "a plan stays on the gateway"));
-        let Ok(plan) = plan else { return Ok(()) };
+        if let Err(error) = check_portable(view, &step.physical) {
+            tracing::debug!(%error, "a plan stays on the gateway");
+            return Ok(());
+        }
 
         let plan = if options.keeps_order {
             // The operators above the scans keep the order, but would lose it to an exchange.
@@ -156,10 +156,10 @@ impl Coordinator {
                     None => None,
                 });
             }
-            replace_scans(&plan, ordered)?
+            replace_scans(&step.physical, ordered)?
         } else {
             let placed = scans.into_iter().map(|scan| scan.map(|scan| Arc::new(scan) as Plan));
-            into_stages(replace_scans(&plan, placed.collect())?, &nodes).await?
+            into_stages(replace_scans(&step.physical, placed.collect())?, &nodes).await?
         };
 
         if plan.exists(|node| Ok(node.is::<DistributedExec>()))? {
@@ -234,9 +234,16 @@ impl Coordinator {
     }
 }
 
+/// Returns the options of the library's planner. It may broadcast the left input of a join, swap or partition a join
+/// that cannot be broadcast, and copy the limit of a merge to its producers. Its other rewrites are off.
 fn library_config(node_count: usize) -> DistributedConfig {
     let mut config = DistributedConfig::default();
     config.max_tasks_per_stage = node_count;
+    config.broadcast_joins = true;
+    config.partial_reduce = false;
+    // Task `n` must run on node `n`, so no estimate may change the number of a stage's tasks.
+    config.dynamic_task_count = false;
+    config.cardinality_task_count_factor = 1.0;
     // The inputs of a union would each get some of the nodes, and not those with their rows.
     config.children_isolator_unions = false;
     // Between nodes of one cluster, compression costs more time than it saves.
@@ -269,38 +276,25 @@ async fn place(view: &ClusterView, scan: &RegionScan, nodes: &[Node], options: O
     Some(scan.with_parts(parts.collect()))
 }
 
-/// Returns `plan` in a form that other nodes can run. Fails if there is none.
-fn for_workers(view: &ClusterView, plan: &Plan) -> Result<Plan> {
-    let without_order = |node: Plan| {
+/// Fails if other nodes cannot run `plan`.
+fn check_portable(view: &ClusterView, plan: &Plan) -> Result<()> {
+    plan.apply(|node| {
         // `datafusion-proto` cuts a limit and an offset to 32 bits (`findings/datafusion_proto_limit.sh`).
         let offset = node.downcast_ref::<GlobalLimitExec>().map(GlobalLimitExec::skip);
         if node.fetch().max(offset).is_some_and(|rows| rows > i32::MAX as usize) {
             return Err(exec_datafusion_err!("a large limit"));
         }
 
-        let Some(shuffle) = node.downcast_ref::<RepartitionExec>() else { return Ok(Transformed::no(node)) };
-        match shuffle.partitioning() {
-            // The library cannot encode our functions in the keys of a shuffle.
-            Partitioning::Hash(keys, _) if !keys.iter().all(|key| key.is::<Column>()) => {
-                Err(exec_datafusion_err!("computed keys"))
-            }
-            // A shuffle interleaves its producers' batches.
-            keys if shuffle.preserve_order() => {
-                let unordered = RepartitionExec::try_new(Arc::clone(shuffle.input()), keys.clone())?;
-                Ok(Transformed::yes(Arc::new(unordered) as Plan))
-            }
-            _ => Ok(Transformed::no(node)),
+        // The library cannot encode our functions in the keys of a shuffle.
+        if let Some(Partitioning::Hash(keys, _)) =
+            node.downcast_ref::<RepartitionExec>().map(RepartitionExec::partitioning)
+            && !keys.iter().all(|key| key.is::<Column>())
+        {
+            return Err(exec_datafusion_err!("computed keys"));
         }
-    };
-
-    let unordered = Arc::clone(plan).transform_up(without_order)?;
-    if unordered.transformed {
-        // An aggregate can do without the order. This fails if another operator needs it.
-        SanityCheckPlan::new().optimize(Arc::clone(&unordered.data), &state::options())?;
-    }
-
-    PlanCodec(view.cluster.client.clone()).encode_plan(Arc::clone(&unordered.data))?;
-    Ok(unordered.data)
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    PlanCodec(view.cluster.client.clone()).encode_plan(Arc::clone(plan)).map(drop)
 }
 
 /// Replaces the scans of `plan` by `replacements`, which has one entry for each, from left to right.

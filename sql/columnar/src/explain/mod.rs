@@ -12,6 +12,7 @@ use self::estimates::Estimates;
 use crate::{
     distributed::scan_of,
     join_runner::JoinRunner,
+    physical::PropertyBarrier,
     probe_slicer::ProbeSlicer,
     scan::exec::ROWS_READ,
     subplan::{Step, SubplanScan},
@@ -49,7 +50,10 @@ fn describe_operator(
     let spilled = metrics.spilled_bytes().filter(|bytes| *bytes > 0);
     let spilled = spilled.map_or(String::new(), |bytes| format!("; spilled: {} kB", bytes.div_ceil(1024)));
     if let [input] = node.children()[..]
-        && (node.is::<CooperativeExec>() || node.is::<JoinRunner>() || node.is::<ProbeSlicer>())
+        && (node.is::<CooperativeExec>()
+            || node.is::<JoinRunner>()
+            || node.is::<ProbeSlicer>()
+            || node.is::<PropertyBarrier>())
     {
         let operator = describe_operator(input, step, estimates, has_run);
         return ColumnarOperator { detail: operator.detail + &spilled, ..operator };

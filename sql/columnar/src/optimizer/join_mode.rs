@@ -1,8 +1,7 @@
 //! Chooses for each hash join whether its smaller input is broadcast to all partitions on all nodes, or both inputs are
 //! partitioned by the key. Only a partitioned join can spill.
 //!
-//! DataFusion has no join hints. So [`mark_partitioned`] puts a repartition above the left input of a logical join, and
-//! the physical rule [`PartitionedJoins`] turns that mark into the join's mode.
+//! A logical join has no mode. So [`mark_partitioned`] puts a repartition above its left input, which `physical` reads.
 
 use std::sync::Arc;
 
@@ -11,15 +10,7 @@ use datafusion::{
         Result,
         tree_node::{Transformed, TransformedResult, TreeNode},
     },
-    config::ConfigOptions,
     logical_expr::{JoinType, LogicalPlan, Partitioning, Repartition},
-    physical_optimizer::PhysicalOptimizerRule,
-    physical_plan::{
-        ExecutionPlan,
-        joins::{HashJoinExec, PartitionMode},
-        projection::ProjectionExec,
-        repartition::RepartitionExec,
-    },
 };
 
 use crate::{estimate::Estimate, join_runner::HASH_ENTRY_BYTES};
@@ -63,39 +54,4 @@ pub fn mark_partitioned(
         other => Ok(Transformed::no(other)),
     };
     plan.transform_down(mark).data()
-}
-
-/// Makes the joins that [`mark_partitioned`] has marked partitioned. It must run before any rule adds repartitions.
-#[derive(Debug)]
-pub struct PartitionedJoins;
-
-/// Returns a join's left input without its mark; `None` if it has none. DataFusion may have put a projection of the
-/// join's keys above the mark.
-fn without_mark(input: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let Some(projection) = input.downcast_ref::<ProjectionExec>() else {
-        return Ok(input.downcast_ref::<RepartitionExec>().map(|mark| Arc::clone(mark.input())));
-    };
-    let rebuild = |input| Ok(Arc::new(ProjectionExec::try_new(projection.expr().to_vec(), input)?) as _);
-    without_mark(projection.input())?.map(rebuild).transpose()
-}
-
-impl PhysicalOptimizerRule for PartitionedJoins {
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let partition = |node: Arc<dyn ExecutionPlan>| {
-            let Some(join) = node.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(node)) };
-            let Some(left) = without_mark(join.left())? else { return Ok(Transformed::no(node)) };
-            let builder = join.builder().with_partition_mode(PartitionMode::Partitioned);
-            let builder = builder.with_new_children(vec![left, Arc::clone(join.right())])?;
-            Ok(Transformed::yes(Arc::new(builder.recompute_properties().build()?) as _))
-        };
-        plan.transform_up(partition).data()
-    }
-
-    fn name(&self) -> &str {
-        "PartitionedJoins"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
 }

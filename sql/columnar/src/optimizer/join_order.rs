@@ -1,5 +1,4 @@
-//! Orders joins by estimated row counts. DataFusion itself keeps the order of the query text, and always builds the
-//! hash table from the left input.
+//! Orders joins by estimated row counts. DataFusion always builds the hash table from the left input.
 //!
 //! Inner joins are ordered greedily (Fegaras, "A New Heuristic for Optimizing Large Queries", 1998): the pair with the smallest result is joined first.
 //! Every join gets its smaller input on the left.
@@ -12,7 +11,7 @@ use datafusion::{
         tree_node::{Transformed, TreeNode},
     },
     logical_expr::{
-        Expr, Join, JoinConstraint, JoinType, LogicalPlan, Projection,
+        BinaryExpr, Expr, Join, JoinConstraint, JoinType, LogicalPlan, Operator, Projection,
         utils::{conjunction, split_conjunction},
     },
 };
@@ -40,14 +39,10 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         return Ok(Transformed::yes(ordered));
     }
 
-    plan.map_subqueries(order)?
-        .transform_data(|plan| plan.map_children(order))?
-        .transform_data(put_smaller_input_left)?
-        .map_data(merge_projections)
+    plan.map_children(order)?.transform_data(put_smaller_input_left)?.map_data(merge_projections)
 }
 
-/// Merges two stacked projections if the lower one only selects columns. This saves planning time: DataFusion's
-/// physical planner spends as long on a projection as on a join.
+/// Merges two stacked projections if the lower one only selects columns.
 fn merge_projections(plan: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Projection(upper) = &plan
         && let LogicalPlan::Projection(lower) = &*upper.input
@@ -116,7 +111,17 @@ impl JoinGraph {
         }
         if let LogicalPlan::Join(join) = plan {
             self.equalities.extend(join.on.iter().cloned());
-            self.other_conditions.extend(join.filter.iter().flat_map(split_conjunction).cloned());
+            for condition in join.filter.iter().flat_map(split_conjunction) {
+                // An equality of three inputs, such as `a.x + b.x = c.x`, is a key in some orders.
+                match condition {
+                    Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right })
+                        if left.any_column_refs() && right.any_column_refs() =>
+                    {
+                        self.equalities.push((Expr::clone(left), Expr::clone(right)));
+                    }
+                    other => self.other_conditions.push(other.clone()),
+                }
+            }
         }
         plan.inputs().into_iter().for_each(|input| self.add(input));
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use datafusion::{
     common::{
         Column, DFSchema, NullEquality, Result, ScalarValue,
-        tree_node::{Transformed, TransformedResult},
+        tree_node::{Transformed, TransformedResult, TreeNode},
     },
     functions_aggregate::expr_fn::{max, min},
     logical_expr::{
@@ -45,7 +45,7 @@ pub fn reduce(plan: LogicalPlan) -> Result<LogicalPlan> {
         let Some(join) = with_reduced_inner(join)? else { return Ok(Transformed::no(node)) };
         Ok(Transformed::yes(LogicalPlan::Join(join)))
     };
-    plan.transform_up_with_subqueries(find_anti_join)?.data.transform_up_with_subqueries(reduce_join).data()
+    plan.transform_up(find_anti_join)?.data.transform_up(reduce_join).data()
 }
 
 /// Returns whether the join asks only whether a row has a match.

@@ -9,7 +9,7 @@
 //!   a OR b               CASE a WHEN true THEN true WHEN false THEN b ELSE b OR NULL END
 //! ```
 //!
-//! The pass runs after DataFusion's optimizer, which can push conditions down only while they are plain ANDs and ORs.
+//! The pass runs after the optimizer, which can push conditions down only while they are plain ANDs and ORs.
 
 use std::sync::Arc;
 

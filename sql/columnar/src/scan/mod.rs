@@ -29,9 +29,9 @@ use async_trait::async_trait;
 use catalog::{Table, error::SqlError, oids, types::PgType};
 use datafusion::{
     catalog::{Session, TableProvider},
-    common::{Constraint, Constraints, DFSchema, Result, tree_node::TreeNode},
+    common::{DFSchema, Result},
     datasource::DefaultTableSource,
-    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType, expr_rewriter::unnormalize_col},
+    logical_expr::{Expr, TableScan, TableType, expr_rewriter::unnormalize_col},
     physical_plan::ExecutionPlan,
 };
 use parking_lot::Mutex;
@@ -56,7 +56,6 @@ pub struct RegionTable {
     /// A copy of `table` whose columns are renamed to their unique names in the DataFusion plan.
     renamed_table: Table,
     schema: SchemaRef,
-    constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
     /// The join filters that the scan applies, each with the position of its column in the table.
     pub join_filters: Vec<(usize, Arc<JoinFilter>)>,
@@ -73,20 +72,18 @@ impl RegionTable {
             Arc::make_mut(&mut renamed_table).columns[at].name.clone_from(name);
         }
         let schema = Arc::new(schema_of(&renamed_table, &Vec::from_iter(0..table.columns.len())));
-        let (constraints, join_filters, selectivities) = Default::default();
-        RegionTable { table, renamed_table, schema, constraints, statistics, join_filters, selectivities }
+        RegionTable {
+            table,
+            renamed_table,
+            schema,
+            statistics,
+            join_filters: Vec::new(),
+            selectivities: Arc::default(),
+        }
     }
     /// Returns the table that `scan` reads; `None` if it reads VALUES or a function.
     pub fn of(scan: &TableScan) -> Option<&RegionTable> {
         scan.source.downcast_ref::<DefaultTableSource>()?.table_provider.downcast_ref()
-    }
-    /// Declares the primary key to DataFusion. Use with care: DataFusion wrongly assumes that the key stays unique
-    /// after a join, and drops sort and group keys (`findings/datafusion_group_order.sh`).
-    pub fn with_key(self) -> Self {
-        RegionTable {
-            constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
-            ..self
-        }
     }
     /// The table's statistics; `None` until it has been analysed.
     pub fn statistics(&self) -> Option<&TableStatistics> {
@@ -113,26 +110,8 @@ impl TableProvider for RegionTable {
         Arc::clone(&self.schema)
     }
 
-    fn constraints(&self) -> Option<&Constraints> {
-        Some(&self.constraints)
-    }
-
     fn table_type(&self) -> TableType {
         TableType::Base
-    }
-
-    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        // The optimizer can turn a subquery into a join only while its conditions are in a filter.
-        let is_of_subquery =
-            |expr: &Expr| Ok(matches!(expr, Expr::OuterReferenceColumn(..) | Expr::Exists(_) | Expr::InSubquery(_)));
-        let support = |filter: &&Expr| {
-            if filter.exists(is_of_subquery)? {
-                Ok(TableProviderFilterPushDown::Unsupported)
-            } else {
-                Ok(TableProviderFilterPushDown::Exact)
-            }
-        };
-        filters.iter().map(support).collect()
     }
 
     async fn scan(

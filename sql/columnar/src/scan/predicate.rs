@@ -264,7 +264,7 @@ mod tests {
         ];
 
         for (column, expr, expected) in cases {
-            let compile = |schema: &SchemaRef| physical_expr(expr.clone(), &DFSchema::try_from(schema.clone())?);
+            let compile = |schema: &SchemaRef| physical_expr(&expr, &DFSchema::try_from(schema.clone())?);
             let predicate =
                 Predicate::new(vec![Condition::new(&batch.schema(), vec![column], compile).unwrap()], vec![]);
             for page in [Page::from(batch.clone()), Page::from(batch.clone()).compress().unwrap()] {
