@@ -117,7 +117,7 @@ struct BufferedWrite {
     older_versions: Vec<(u64, Write)>,
     move_history: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
-    /// [`Buffer::write_covered_key`].
+    /// [`Buffer::write_covered_key`]. A key that no other transaction can write counts as covered too.
     is_covered_by_row_check: bool,
 }
 
@@ -213,6 +213,8 @@ pub(crate) struct Buffer {
     /// the new key to the row's original key and the generation (sequence number) of the delete.
     pending_row_moves: BTreeMap<Bytes, (Bytes, u64)>,
     history_log: WriteHistoryLog,
+    /// Set during [`Buffer::write_private_keys`].
+    is_writing_private_keys: bool,
 }
 
 impl Buffer {
@@ -412,6 +414,25 @@ impl Buffer {
         self.record_write(key, is_covered, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
 
+    /// Runs `change`, which writes only keys that no other transaction can write. As with covered keys, their earlier
+    /// versions cause no conflict.
+    pub(crate) fn write_private_keys<T>(&mut self, change: impl FnOnce(&mut Buffer) -> T) -> T {
+        self.is_writing_private_keys = true;
+        let result = change(self);
+        self.is_writing_private_keys = false;
+        result
+    }
+
+    /// Removes the writes in `range`, without undo records.
+    pub(crate) fn discard_range(&mut self, range: &KeyRange) {
+        let keys = Vec::from_iter(self.range(range, NEWEST_GENERATION).map(|(key, _)| key));
+        for key in keys {
+            if let Some(buffered) = self.writes.remove(&key) {
+                self.bytes -= key.len() + buffered.bytes();
+            }
+        }
+    }
+
     pub(crate) fn has_covered_writes(&self) -> bool {
         self.writes.values().any(|buffered| buffered.is_covered_by_row_check)
     }
@@ -501,7 +522,7 @@ impl Buffer {
             write,
             older_versions,
             move_history,
-            is_covered_by_row_check: is_covered,
+            is_covered_by_row_check: is_covered || self.is_writing_private_keys,
         };
         self.bytes += key_bytes + new.bytes();
 

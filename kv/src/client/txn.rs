@@ -654,7 +654,7 @@ impl Txn {
         // Each write is attributed to its statement, so that a statement can tell its own changes from those of nested
         // ones.
         state.buffer.record_writing_statement(self.statement_start.as_ref());
-        change(&mut state.buffer)
+        if self.is_for_private_keys() { state.buffer.write_private_keys(change) } else { change(&mut state.buffer) }
     }
 
     /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. The commit

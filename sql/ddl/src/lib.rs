@@ -11,7 +11,7 @@
 //! the transactions that use them, and later ones wait until the change is published or rolled back.
 //!
 //! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a new storage id, which is
-//! the prefix of its keys. Its rows are committed in batches under that id, and become visible with the new descriptor.
+//! the prefix of its keys. Its rows are stored under that id at once, and become visible with the new descriptor.
 //!
 //! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
 //! (`savepoint`).
@@ -39,7 +39,7 @@ pub mod type_name;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use catalog::{
@@ -76,9 +76,9 @@ pub struct PendingDdl {
     pub discarded_indexes: Vec<(u32, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
     index_ready_ts: BTreeMap<(u32, u32), Timestamp>,
-    /// The number of write batches to each table that this transaction has created or rewritten, by storage id (key
-    /// prefix). ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
-    write_batch_counts: BTreeMap<u32, u64>,
+    /// The snapshot at which the tables in `unpublished` are read: a timestamp after their last bulk load. The first
+    /// reader sets it. Whoever ends a load replaces it with an empty cell.
+    pub loaded_ts: Arc<OnceLock<Timestamp>>,
     /// The generation of the catalog after each [`PendingDdl::put`], in ascending order.
     put_generations: Vec<u64>,
     created_tables: Vec<u32>,
@@ -102,7 +102,7 @@ impl PendingDdl {
             unpublished_indexes: Vec::new(),
             discarded_indexes: Vec::new(),
             index_ready_ts: BTreeMap::new(),
-            write_batch_counts: BTreeMap::new(),
+            loaded_ts: Arc::default(),
             put_generations: Vec::new(),
             created_tables: Vec::new(),
             created_sequences: Vec::new(),
@@ -121,14 +121,6 @@ impl PendingDdl {
         self.index_ready_ts.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         self.base_version = base.version;
         self.catalog = Arc::new(catalog);
-    }
-    /// Merges in the `write_batch_counts` of `other`, keeping the higher count. This is needed because a
-    /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
-    pub fn keep_fills_of(&mut self, other: &PendingDdl) {
-        for (storage_id, count) in &other.write_batch_counts {
-            let fills = self.write_batch_counts.entry(*storage_id).or_default();
-            *fills = (*fills).max(*count);
-        }
     }
 
     /// Adds a new table.

@@ -23,7 +23,7 @@
 //! 2. [`TransactionAccess::try_lock_tables`], [`TransactionAccess::admit_write`], [`TransactionAccess::reader`] and
 //!    [`TransactionAccess::make_readable`].
 //! 3. Its writes, with [`SessionEvaluator`] for expressions and [`Session::with_runtime`] for triggers.
-//! 4. [`Session::run_deferred`], [`TransactionAccess::commit_filling`] and [`Session::commit_at_origin`].
+//! 4. [`Session::run_deferred`] and [`Session::commit_at_origin`].
 //!
 //! This crate does not frame messages (`sql_port`), route keys to regions or commit (`kv`). A feature that is missing
 //! answers SQLSTATE 0A000 with its name.

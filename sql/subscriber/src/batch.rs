@@ -22,7 +22,7 @@ use catalog::{
 };
 use executor::trigger::{applies, fire_for_row};
 use gateway::cancel::StatementGuard;
-use kv::{RowLockMode, ScanOptions, Txn};
+use kv::{RowLockMode, ScanOptions};
 use pg::{Operation, Value};
 use pg_walstream::ColumnData;
 use planner::triggers::Timing;
@@ -32,11 +32,7 @@ use table::{
     constraint::{self, ConstraintEnforcer, ConstraintState, Event, EventKind, EventQueue, TriggerEvent},
     counters::Counter,
     reader::Reader,
-    write::{
-        ConflictCheck, PendingKeys, RowWriter,
-        recorder::{make_room, record_updates},
-        target::Change,
-    },
+    write::{ConflictCheck, PendingKeys, RowWriter, recorder::record_updates, target::Change},
 };
 
 use super::{
@@ -128,8 +124,6 @@ pub(crate) struct ApplyBatch<'a> {
     session: &'a mut Session,
     guard: StatementGuard,
     reader: Reader,
-    /// The transaction that writes the tables that the session's transaction has truncated.
-    fill_txn: Option<Txn>,
     constraints: ConstraintState,
     settings: FormatSettings,
     events: EventQueue,
@@ -154,7 +148,7 @@ impl<'a> ApplyBatch<'a> {
     pub fn begin(session: &'a mut Session, locks: &[(u32, Mode)]) -> SqlResult<Self> {
         let guard = session.guard();
         session.transaction().admit_write(LABEL, false)?;
-        let (mut reader, filling) = guard.block_on(Box::pin(session.transaction().reader()))??;
+        let mut reader = guard.block_on(Box::pin(session.transaction().reader()))??;
         guard.block_on(Box::pin(session.transaction().make_readable(locks, &mut reader)))??;
 
         let constraints = session.transaction().constraint_state(LABEL)?;
@@ -164,7 +158,6 @@ impl<'a> ApplyBatch<'a> {
             session,
             guard,
             reader,
-            fill_txn: filling,
             constraints,
             settings,
             events,
@@ -219,8 +212,7 @@ impl<'a> ApplyBatch<'a> {
             }
         }
 
-        let ApplyBatch { session, guard, fill_txn: filling, events, missing_rows, .. } = self;
-        gateway::thread::block_on(Box::pin(session.transaction().commit_filling(filling)))??;
+        let ApplyBatch { session, guard, events, missing_rows, .. } = self;
         guard.block_on(Box::pin(session.run_deferred(LABEL, events)))??;
         Ok(missing_rows)
     }
@@ -408,8 +400,12 @@ impl<'a> ApplyBatch<'a> {
 
         for (mode, group) in groups {
             let keys = Vec::from_iter(group.keys().copied().cloned());
-            let values = match (mode, &self.fill_txn) {
-                (None, Some(filling)) => self.guard.block_on(Box::pin(filling.get_many(&keys)))??,
+            let values = match (mode, group.values().next()) {
+                // All unpublished tables are read through the same handle.
+                (None, Some(destination)) => {
+                    let txn = self.reader.txn(destination.table().storage_id);
+                    self.guard.block_on(Box::pin(txn.get_many(&keys)))??
+                }
                 _ => {
                     let mode = mode.unwrap_or(RowLockMode::KeyWrite);
                     let locking = self.constraints.locking.lock(self.reader.main(), &keys, mode, true);
@@ -509,9 +505,8 @@ impl<'a> ApplyBatch<'a> {
     /// Checks the pending keys, and lets a large transaction send its writes to the stores.
     fn flush(&mut self) -> Result<(), ApplyError> {
         self.check_pending_keys()?;
-        for txn in std::iter::once(self.reader.main()).chain(&self.fill_txn) {
-            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.view().to_sql_error(error))?;
-        }
+        let make_room = Box::pin(self.reader.main().make_room());
+        self.guard.block_on(make_room)?.map_err(|error| self.session.view().to_sql_error(error))?;
         Ok(())
     }
 

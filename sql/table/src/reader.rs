@@ -3,53 +3,30 @@
 use std::sync::Arc;
 
 use catalog::TableDescriptor;
+use proto::Timestamp;
 
 use crate::{
     counters::{Counter, ScanCounter, SessionCounters},
     old_snapshot::OldSnapshot,
 };
 
-/// The unpublished tables that running statements are writing or checking. A table is unpublished if this transaction
-/// has created or rebuilt it, so that no other transaction sees it yet.
-///
-/// Each entry is a storage id, and the separate KV transaction that holds the statement's writes to that table.
-/// Triggers and functions must use the same KV transaction, because it commits only when the statement ends.
-#[derive(Clone, Default)]
-pub struct OpenFills(Vec<(u32, kv::Txn)>);
-
-impl OpenFills {
-    /// Returns each table's storage id, with the KV transaction that holds the writes to it.
-    pub fn tables(&self) -> &[(u32, kv::Txn)] {
-        &self.0
-    }
-    /// Adds the table with this storage id, together with the KV transaction that `reader` uses for it. Does nothing
-    /// unless the table is unpublished, that is, not yet visible to other transactions.
-    pub fn include(&mut self, storage_id: u32, reader: &Reader) {
-        if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
-            self.0.push((storage_id, reader.txn(storage_id).reading_newest()));
-        }
-    }
-    fn txn(&self, storage_id: u32) -> Option<&kv::Txn> {
-        self.0.iter().find(|(id, _)| *id == storage_id).map(|(_, txn)| txn)
-    }
+/// The tables that a transaction has created, truncated or rewritten, and that no other transaction knows yet.
+#[derive(Clone)]
+struct UnpublishedTables {
+    storage_ids: Arc<[u32]>,
+    /// A snapshot after the last bulk load into these tables, which may be later than the transaction's own.
+    snapshot: Arc<kv::SubstituteSnapshot>,
+    txn: kv::Txn,
 }
 
-impl std::fmt::Debug for OpenFills {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|(id, _)| id)).finish()
-    }
-}
-
-/// Selects the KV transaction through which a statement reads each table, by the table's storage id. Cheap to clone.
+/// Selects the handle of the session's KV transaction through which a statement reads and writes each table, by the
+/// table's storage id. Cheap to clone.
 ///
-/// Most tables are read through the session's transaction. The exception is an unpublished table: one that this
-/// transaction has created, truncated or rebuilt, and that no other transaction knows yet. Its rows are written outside
-/// the transaction's write buffer, so it is read at a later snapshot.
+/// The handles differ in their snapshots. They share one write buffer, and so its savepoints.
 #[derive(Clone)]
 pub struct Reader {
     main_txn: kv::Txn,
-    unpublished_fill: Option<(Arc<[u32]>, kv::Txn)>,
-    enclosing_fills: OpenFills,
+    unpublished: Option<UnpublishedTables>,
     /// The tables that were rewritten after the transaction's snapshot. Each entry has the table's storage id, the rows
     /// to add and hide when reading it, and the transaction handle to read it through.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
@@ -59,13 +36,7 @@ pub struct Reader {
 impl Reader {
     /// Creates a reader that reads all tables through the transaction `main`.
     pub fn new(main: kv::Txn, counters: Arc<SessionCounters>) -> Self {
-        Reader {
-            main_txn: main,
-            unpublished_fill: None,
-            enclosing_fills: OpenFills::default(),
-            old_snapshots: Vec::new(),
-            counters,
-        }
+        Reader { main_txn: main, unpublished: None, old_snapshots: Vec::new(), counters }
     }
     /// Adds `count` to the session's statistics counter for the object `oid`.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
@@ -85,20 +56,18 @@ impl Reader {
     pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
         self.map(|txn| txn.counting(trips))
     }
-    /// Makes the reader use `txn` for the tables with these storage ids, which other transactions cannot see yet.
-    pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
-        self.unpublished_fill = Some((storage_ids, txn));
+    /// Registers the storage ids of the tables that other transactions cannot see yet. All bulk loads into them must
+    /// have ended before `loaded_ts`.
+    pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, loaded_ts: Timestamp) -> Self {
+        let snapshot = kv::SubstituteSnapshot::for_private_keys(self.main_txn.client(), loaded_ts);
+        self.unpublished =
+            Some(UnpublishedTables { storage_ids, txn: self.main_txn.with_substitute(&snapshot), snapshot });
         self
     }
-    /// Prepares this reader for a nested statement, such as one in a trigger. `enclosing` lists the new tables that the
-    /// outer statements are still writing. Those tables are read through the outer statements' KV transactions.
-    pub fn within(self, enclosing: &OpenFills) -> Self {
-        Reader { enclosing_fills: enclosing.clone(), ..self }
-    }
-    /// The transaction through which a table's rows are read.
+    /// The handle through which a table's rows are read and written.
     pub fn txn(&self, storage_id: u32) -> &kv::Txn {
-        match &self.unpublished_fill {
-            Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing_fills.txn(storage_id).unwrap_or(txn),
+        match &self.unpublished {
+            Some(unpublished) if unpublished.storage_ids.contains(&storage_id) => &unpublished.txn,
             _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main_txn, |(.., txn)| txn),
         }
     }
@@ -124,7 +93,7 @@ impl Reader {
     }
     /// Whether the table's key range (storage) is unpublished: created by this transaction, and unknown to all others.
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
-        self.unpublished_fill.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
+        self.unpublished.as_ref().is_some_and(|unpublished| unpublished.storage_ids.contains(&storage_id))
     }
     /// Returns a copy of this reader that reads at a fresh snapshot, and so sees other transactions' latest commits.
     pub fn at_fresh_snapshot(&self) -> Self {
@@ -152,10 +121,16 @@ impl Reader {
         self.map(kv::Txn::reading_newest)
     }
     fn map(&self, change: impl Fn(&kv::Txn) -> kv::Txn) -> Self {
+        let main_txn = change(&self.main_txn);
+        let unpublished = self.unpublished.as_ref().map(|tables| UnpublishedTables {
+            storage_ids: Arc::clone(&tables.storage_ids),
+            snapshot: Arc::clone(&tables.snapshot),
+            txn: main_txn.with_substitute(&tables.snapshot),
+        });
+
         Reader {
-            main_txn: change(&self.main_txn),
-            unpublished_fill: self.unpublished_fill.as_ref().map(|(ids, txn)| (Arc::clone(ids), change(txn))),
-            enclosing_fills: OpenFills(self.enclosing_fills.0.iter().map(|(id, txn)| (*id, change(txn))).collect()),
+            main_txn,
+            unpublished,
             old_snapshots: self
                 .old_snapshots
                 .iter()
@@ -164,8 +139,7 @@ impl Reader {
             counters: Arc::clone(&self.counters),
         }
     }
-    /// Returns the session's main KV transaction, through which ordinary tables are read. A table that the session has
-    /// created or rebuilt, but not yet committed, uses a separate one.
+    /// Returns the handle at the statement's own snapshot, through which ordinary tables are read.
     pub fn main(&self) -> &kv::Txn {
         &self.main_txn
     }

@@ -1,5 +1,8 @@
 //! Lets a transaction read some keys at a timestamp other than its snapshot. This is needed for bulk-loaded keys, whose
 //! versions carry the time of the load and not that of the original commits.
+//!
+//! *Private keys* are those that no other transaction can write, such as the rows of a table that is not committed yet.
+//! Their only versions are those that the transaction's owner has bulk-loaded, so these cause no write conflict.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,6 +20,7 @@ use crate::{
 pub struct SubstituteSnapshot {
     pub(in crate::client) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
+    is_for_private_keys: bool,
     _ts_guard: TimestampGuard,
 }
 
@@ -25,7 +29,15 @@ impl SubstituteSnapshot {
     /// transaction's own snapshot and `ts`. Reads return their newer values, but locking one of them reports a
     /// concurrent change.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
-        Arc::new(SubstituteSnapshot { ts, newer_keys, _ts_guard: client.inner.active_timestamps.register(ts) })
+        let guard = client.inner.active_timestamps.register(ts);
+        Arc::new(SubstituteSnapshot { ts, newer_keys, is_for_private_keys: false, _ts_guard: guard })
+    }
+
+    /// Creates a snapshot for keys that no other transaction can write, and whose last bulk load ended before `ts`.
+    /// Writes through a handle with this snapshot need no row locks, and do not conflict with the loaded versions.
+    pub fn for_private_keys(client: &Client, ts: Timestamp) -> Arc<Self> {
+        let guard = client.inner.active_timestamps.register(ts);
+        Arc::new(SubstituteSnapshot { ts, newer_keys: BTreeSet::new(), is_for_private_keys: true, _ts_guard: guard })
     }
 
     /// Returns the keys that were changed between the transaction's own snapshot and this one.
@@ -35,6 +47,17 @@ impl SubstituteSnapshot {
 }
 
 impl Txn {
+    /// Returns whether this handle has a snapshot from [`SubstituteSnapshot::for_private_keys`].
+    pub fn is_for_private_keys(&self) -> bool {
+        self.substitute_snapshot.as_ref().is_some_and(|substitute| substitute.is_for_private_keys)
+    }
+
+    /// Drops the buffered writes of the private keys in `range`, which nobody will read. Spilled writes stay. The
+    /// transaction must end next: a rollback to a savepoint does not bring the writes back.
+    pub fn discard_private_writes(&self, range: &KeyRange) {
+        self.inner.state.lock().buffer.discard_range(range);
+    }
+
     /// Adds all of `range` to a serializable transaction's read set, so that the commit fails if anything in it has
     /// changed. Call it before reading `range` at a `SubstituteSnapshot`, because reads at that snapshot are not
     /// tracked.

@@ -360,9 +360,6 @@ pub async fn fill_in(
     let new = Arc::new(new);
     let index = codec.descriptor.clone();
     let unpublished = pending.unpublished.contains(&table.storage_id);
-    if unpublished {
-        pending.fill(table.storage_id);
-    }
 
     let reader = transaction.reader(gateway, &[table]).await?;
     let entries = (table.storage_id, index.id);

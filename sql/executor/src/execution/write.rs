@@ -10,7 +10,7 @@ use catalog::{
 use table::{
     constraint::{ConstraintEnforcer, ConstraintState, Event, Step},
     reader::Reader,
-    write::{ConflictCheck, PendingKeys, Target, recorder},
+    write::{ConflictCheck, PendingKeys, Target},
 };
 
 use super::Execution;
@@ -128,10 +128,8 @@ impl WriteSession {
         }
 
         // A write buffer may be flushed to the stores only once its unique keys are verified.
-        for storage_id in pending.keys() {
-            recorder::make_room(reader.txn(*storage_id))
-                .await
-                .map_err(|error| spill_error_to_sql(constraints, error))?;
+        if !pending.is_empty() {
+            reader.main().make_room().await.map_err(|error| spill_error_to_sql(constraints, error))?;
         }
         Ok(())
     }

@@ -13,9 +13,7 @@ use catalog::error::{SqlError, SqlResult};
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use pg::tree::{LockStrength, WaitPolicy};
 use planner::plan::{LockReadAhead, LockRows, LockedTable};
-use proto::KeyRange;
 use table::{
-    codec::key::prefix_end,
     dead_rows::is_dead,
     write::locking::{RowVersion, concurrent_change, known_version, lock_error},
 };
@@ -221,12 +219,15 @@ impl LockRowsState {
 
             if session.reader.is_unpublished(member.storage_id) {
                 // Such a table needs no locks. But other statements may run between the rows of a cursor.
-                if self.rows_wanted == 0
-                    && execution.wait(has_changed_since_snapshot(session.reader.txn(member.storage_id), &key))?
-                {
-                    return Ok(false);
+                if self.rows_wanted > 0 {
+                    continue;
                 }
-                continue;
+                match session.reader.txn(member.storage_id).own_change(&key) {
+                    Some(OwnChange::None) => continue,
+                    Some(_) => return Ok(false),
+                    // After a spill only the store knows of the row's last change, and tells it with a lock.
+                    None => {}
+                }
             }
 
             // The row is deleted, and only this snapshot still sees it, so it cannot be locked.
@@ -295,27 +296,6 @@ async fn lock_row(
     } else {
         locking.version(txn, table, key, row, lock).await
     }
-}
-
-/// Returns whether the session has changed a row of an unpublished table since the statement of `txn` began. Each
-/// statement writes such a table through a KV transaction of its own, unless an enclosing statement writes it too.
-async fn has_changed_since_snapshot(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
-    // If this KV transaction may have written the row, its own record of changes has the answer.
-    if txn.has_spilled() || txn.own(key).is_some() {
-        return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
-    }
-
-    // Otherwise another statement's KV transaction may have. Look for a write committed after this one's snapshot.
-    let now = txn.at_fresh_snapshot();
-    let range = KeyRange::new(key.clone(), prefix_end(key));
-    let mut changes = now.changed_since(txn, range).await?;
-
-    while let Some(page) = changes.next_page().await? {
-        if !page.rows.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 fn lock_mode(table: &LockedTable) -> RowLockMode {

@@ -270,12 +270,10 @@ impl Session {
     pub fn recover_from_panic(&mut self) -> SqlError {
         let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
 
-        // Forget the interrupted work: its queries, their writes to new tables, and the settings of the functions that
-        // they had entered.
+        // Forget the interrupted work: its queries, and the settings of the functions that they had entered.
         self.active_work = ActiveWork::Nothing;
         self.copy_in = None;
         self.transaction.active_queries = Vec::new();
-        self.transaction.fills = Default::default();
         self.settings.leave_function_frames(0);
         self.portals.close_unheld();
         self.rollback();

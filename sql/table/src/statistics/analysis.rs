@@ -31,7 +31,7 @@ const AUTOMATIC_FUNCTION_TIME: Duration = Duration::from_secs(10);
 const AUTOMATIC_FUNCTION_BYTES: usize = 16 << 20;
 
 /// What an analysis of a table depends on, beside its rows.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct AnalyzeOptions {
     /// The catalog in which the table's statistics objects and descendants are found.
     pub catalog: Arc<CatalogSnapshot>,
@@ -43,13 +43,15 @@ pub struct AnalyzeOptions {
     pub target: u32,
     /// The settings, such as the time zone, under which expressions are computed.
     pub format: FormatSettings,
+    /// The transaction that runs ANALYZE. Its uncommitted rows count.
+    pub txn: Option<kv::Txn>,
 }
 
 impl AnalyzeOptions {
     /// Returns the options of an automatic analysis.
     pub(super) fn for_auto_analyze(catalog: Arc<CatalogSnapshot>) -> Self {
         let format = FormatSettings::default();
-        AnalyzeOptions { catalog, automatic: true, columns: Vec::new(), target: DEFAULT_TARGET, format }
+        AnalyzeOptions { catalog, automatic: true, columns: Vec::new(), target: DEFAULT_TARGET, format, txn: None }
     }
 }
 

@@ -435,7 +435,7 @@ impl Statistics {
         catalog::aging_cache::shrink_to_fit(&mut cache.entries);
     }
 
-    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. Returns warnings about statistics
+    /// Runs ANALYZE: reads all rows of a table, and stores its statistics. Returns warnings about statistics
     /// objects that could not be computed.
     /// `evaluator` computes the expressions of the table's indexes, which are left out if it is `None`.
     pub async fn analyze(
@@ -534,12 +534,16 @@ impl Statistics {
 
     /// Draws a sample of a table's committed rows, in the form in which it is stored.
     pub async fn draw_sample(&self, table: &Table) -> SqlResult<SortedRun> {
-        Ok(self.sample_tables(std::slice::from_ref(table), None).await?.finish(table)?.1)
+        Ok(self.sample_tables(std::slice::from_ref(table), None, None).await?.finish(table)?.1)
     }
 
-    /// Draws one sample from the rows of all `tables`.
-    async fn sample_tables(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
-        let reader = self.client.begin().await?;
+    /// Draws one sample from the newest committed rows of all `tables`, with the writes of `txn`.
+    async fn sample_tables(&self, tables: &[Table], txn: Option<&kv::Txn>, job: Option<&Job>) -> SqlResult<Sampler> {
+        let reader = match txn.filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
+            Some(txn) => txn.at_fresh_snapshot(),
+            None => self.client.begin().await?,
+        };
+
         let mut sampler = Sampler::default();
         for table in tables {
             let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
@@ -564,7 +568,7 @@ impl Statistics {
     ) -> SqlResult<ExtendedStatsAnalysis> {
         let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
         let inherited = if family.len() > 1 {
-            RowSample::new(&self.sample_tables(&family, job).await?, table, &family)?
+            RowSample::new(&self.sample_tables(&family, options.txn.as_ref(), job).await?, table, &family)?
         } else {
             None
         };
@@ -583,7 +587,7 @@ impl Statistics {
     ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
         // The counter is cleared before the scan, so that changes made during the scan count towards the next analysis.
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
-        let sampler = self.sample_tables(std::slice::from_ref(table), job).await?;
+        let sampler = self.sample_tables(std::slice::from_ref(table), options.txn.as_ref(), job).await?;
         let mut columns = match evaluator {
             Some(evaluator) => compute_index_stats(table, &sampler, options, evaluator)?,
             None => Vec::new(),

@@ -10,14 +10,14 @@
 //!   own DDL, others' changes of publications  ──► Note::Definitions, before the next change
 //! ```
 //!
-//! The rows of a table that the transaction has created, truncated or rewritten, and those of a bulk load, are stored
-//! by other KV transactions, among copies that are no changes. So they are recorded as notes, and everything that a
-//! decoder needs commits and rolls back together.
+//! A bulk load stores its rows outside of the transaction, among copies that are no changes, and a decoder's feed does
+//! not cover a storage id before it is published. So those rows are recorded as notes, and everything that a decoder
+//! needs commits and rolls back together.
 //!
 //! A change is sent under the publications of its statement, but a decoder has the catalog of the commit. If other
 //! sessions have changed publications in between, the commit notes them as they were at the first write.
 //!
-//! The session attaches a recorder to its KV transactions if the database has a publication. Otherwise a write only
+//! The session attaches a recorder to its KV transaction if the database has a publication. Otherwise a write only
 //! finds that there is none.
 //!
 //! Changes live in the versions of their rows, because a separate change log would cost each commit another region.
@@ -57,11 +57,9 @@ const DEFINITIONS_PER_NOTE: usize = 16;
 #[derive(Clone, Default)]
 pub struct NotedCatalog(Option<(Arc<CatalogSnapshot>, Arc<BTreeSet<u32>>)>);
 
-/// The recorder of one SQL transaction, as attached to one of its KV transactions.
+/// The recorder of one SQL transaction, which is attached to its KV transaction.
 pub struct ChangeRecorder {
-    state: Arc<Mutex<State>>,
-    /// The session's KV transaction, if the recorder is attached to one that fills new storage ids.
-    session_txn: Option<Txn>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
@@ -111,14 +109,7 @@ impl ChangeRecorder {
     pub fn attach(txn: &Txn, database: u32) {
         if Self::of(txn).is_none() {
             let state = State { database, next_sequence: FIRST_SEQUENCE, ..State::default() };
-            txn.attach(ChangeRecorder { state: Arc::new(Mutex::new(state)), session_txn: None });
-        }
-    }
-
-    /// Shares the recorder of the session's transaction `owner`, if any, with `filling`, which writes new storage ids.
-    pub fn share(owner: &Txn, filling: &Txn) {
-        if let Some(recorder) = Self::of(owner) {
-            filling.attach(ChangeRecorder { state: Arc::clone(&recorder.state), session_txn: Some(owner.clone()) });
+            txn.attach(ChangeRecorder { state: Mutex::new(state) });
         }
     }
 
@@ -220,14 +211,14 @@ impl ChangeRecorder {
     }
 
     fn add_note(&self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
-        self.state.lock().write_note(self.session_txn.as_ref().unwrap_or(txn), sequence, note)
+        self.state.lock().write_note(txn, sequence, note)
     }
 
     /// Returns the number of the next change, after noting the definitions that have changed since the last one.
     fn next_sequence(&self, txn: &Txn) -> SqlResult<u64> {
         let mut state = self.state.lock();
         if !state.is_noted {
-            state.note_definitions(self.session_txn.as_ref().unwrap_or(txn))?;
+            state.note_definitions(txn)?;
         }
         Ok(state.take_sequence())
     }
@@ -249,7 +240,7 @@ impl<'a> TableRecorder<'a> {
         Some(TableRecorder {
             recorder,
             txn,
-            destination: if recorder.session_txn.is_some() { ChangeDestination::Note } else { place },
+            destination: if txn.is_for_private_keys() { ChangeDestination::Note } else { place },
         })
     }
 
@@ -374,14 +365,6 @@ pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
         }
     }
     Ok(())
-}
-
-/// Like [`Txn::make_room`]. Also makes room in the transaction that has the notes of the rows written through `txn`.
-pub async fn make_room(txn: &Txn) -> Result<(), kv::Error> {
-    if let Some(owner) = ChangeRecorder::of(txn).and_then(|recorder| recorder.session_txn.as_ref()) {
-        Box::pin(owner.make_room()).await?;
-    }
-    txn.make_room().await
 }
 
 /// Records the rows of a bulk load as inserts, many in each note.

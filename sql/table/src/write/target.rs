@@ -13,11 +13,7 @@ use catalog::{
 };
 use kv::{RowLockMode, Txn};
 
-use super::{
-    expression_indexes,
-    locking::unique_values_differ,
-    recorder::{self, TableRecorder},
-};
+use super::{expression_indexes, locking::unique_values_differ, recorder::TableRecorder};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     descriptor_cache::DescriptorCache,
@@ -113,7 +109,7 @@ impl Target {
     /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
     /// newly inserted key already exists.
     pub async fn make_room(&self, txn: &Txn) -> SqlResult<()> {
-        match recorder::make_room(txn).await {
+        match txn.make_room().await {
             Err(kv::Error::AlreadyExists { key }) => Err(self.duplicate_key(&key)),
             other => Ok(other?),
         }

@@ -152,7 +152,7 @@ impl ModifyTableCall<'_, '_> {
             // A partition may have got a trigger while the statement waited for its lock.
             let triggers = table.triggers(planner::triggers::Operation::Insert);
             let has_triggers = !triggers.before.is_empty() || !triggers.after.is_empty();
-            if writer.is_none() && !has_triggers && !session.reader.is_unpublished(storage_id) {
+            if writer.is_none() && !has_triggers {
                 writer = LoadWriter::runs(
                     session.reader.txn(storage_id),
                     Arc::clone(&table.target),

@@ -280,7 +280,7 @@ impl ModifyTableCall<'_, '_> {
         let constraints = &self.session.constraints;
         let new_writer = || {
             let txn = reader.main();
-            // Batches go through the main KV transaction, so a table that is written through another cannot take part.
+            // Batches are checked against the statement's snapshot, so a table that is read at another cannot take part.
             if !std::ptr::eq(txn, reader.txn(table.table().storage_id)) {
                 return None;
             }

@@ -8,7 +8,6 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use copy_format::CopyStatement;
-use ddl::PendingDdl;
 use pg::catalog::{Relation, Trigger};
 
 use crate::session::TransactionAccess;
@@ -53,12 +52,7 @@ pub(crate) fn copy_from_target_error(
     }
 
     // FREEZE needs storage that the transaction has created since its last savepoint.
-    let open = access.ensure_open()?;
-    let is_new = |pending: &Option<Arc<PendingDdl>>| {
-        pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
-    };
-    let is_allowed = is_new(&open.pending) && !open.savepoints.last().is_some_and(|last| is_new(&last.schema.pending));
-    if is_allowed {
+    if access.ensure_open()?.is_created_in_subtransaction(table.storage_id) {
         return Ok(None);
     }
 

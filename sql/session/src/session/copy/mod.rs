@@ -263,12 +263,13 @@ impl CopyIn {
         let mut writer = None;
         if has_many || self.unstored_rows.len() >= MIN_LOAD_ROWS {
             let table = &self.target.table;
-            let txn = access.txn().await?;
+            let reader = access.reader().await?;
+            let txn = reader.txn(table.storage_id);
             let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
             // With many rows, check their foreign keys as one join instead of row by row.
             self.pending_constraint_checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::try_begin_bulk_load(access, table, has_many && self.is_autocommit).await?;
-            writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
+            writer = files.or_else(|| LoadWriter::runs(txn, Target::of(table), &state, self.is_autocommit));
         }
 
         // A bulk load into an empty table writes to a copy of it under another key prefix.
@@ -344,7 +345,7 @@ impl CopyIn {
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
             let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
-            let (reader, _) = access.reader().await?;
+            let reader = access.reader().await?;
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
             for row in rows.iter() {
                 enforcer.queue_row(&mut self.pending_constraint_checks, &self.target.table, RowChange::Insert(row))?;
@@ -687,12 +688,14 @@ async fn insert_via_write_buffer(
     rows: &[Vec<Datum>],
 ) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
-    let txn = access.txn().await?;
+    let storage_id = target.table.storage_id;
+    let reader = access.reader().await?;
     let locking = access.row_lock_options(LOCK_HOLDER_STATEMENT_TEXT)?;
-    let conflict_check = ConflictCheck::Locked(&locking);
+    let conflict_check =
+        if reader.is_unpublished(storage_id) { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
     let options =
         WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };
-    access.guard().run(target.insert(&txn, rows, &Default::default(), options)).await
+    access.guard().run(target.insert(reader.txn(storage_id), rows, &Default::default(), options)).await
 }
 
 fn no_copy_in_progress_error() -> SqlError {

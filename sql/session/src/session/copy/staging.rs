@@ -1,4 +1,4 @@
-//! Bulk loads for COPY and INSERT … SELECT. A table that the same transaction has created is loaded directly.
+//! Bulk loads for COPY and INSERT … SELECT. A table that the current subtransaction has created is loaded directly.
 //!
 //! An existing table that never had a row (a *blank* table) can be *staged*: its rows are loaded under a new storage
 //! id, that is, a new key prefix.
@@ -18,7 +18,7 @@ use catalog::{
     Table,
     error::{SqlResult, SqlState},
     garbage,
-    store::decoding_notes::Definitions,
+    store::{self, decoding_notes::Definitions},
     table_locks::Mode,
 };
 use ddl::{PendingDdl, constraint::foreign_key};
@@ -53,8 +53,9 @@ impl Drop for StagedTable {
 
 /// Begins a bulk load into `table`, or returns `None` if that is not possible.
 ///
-/// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
-/// `may_stage`, which callers set for an autocommit statement with many rows.
+/// That is possible for a table that the transaction has created since its last savepoint, and has written only by bulk
+/// loads. A table that others can see must be empty, and needs `may_stage`, which callers set for an autocommit
+/// statement with many rows.
 pub(crate) async fn try_begin_bulk_load(
     access: &mut TransactionAccess<'_>,
     table: &Table,
@@ -70,12 +71,13 @@ pub(crate) async fn try_begin_bulk_load(
         LoadWriter::Files(Box::new(writer.recording_in(&txn)))
     };
 
-    // A table that this transaction has created is invisible to others, so it is loaded in place. `fill` tells ROLLBACK
-    // TO that it was written.
-    if let Some(pending) =
-        access.ensure_open()?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage_id))
-    {
-        Arc::make_mut(pending).fill(storage_id);
+    // A table that this transaction has created is invisible to others, so it is loaded in place. But ROLLBACK TO
+    // cannot undo the load, and the load would not see the transaction's own writes.
+    let open = access.ensure_open()?;
+    if open.pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&storage_id)) {
+        if !open.is_created_in_subtransaction(storage_id) || txn.may_have_written(&store::rows_of(storage_id)) {
+            return Ok(None);
+        }
         // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
         gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
         return Ok(Some(writer(table)));
@@ -98,11 +100,16 @@ pub(crate) async fn finish_bulk_load(
         adopt_staged_table(access, staged, sql).await?;
     }
 
+    // Later readers need a snapshot that has the loaded rows.
+    if let Some(pending) = &mut access.ensure_open()?.pending {
+        Arc::make_mut(pending).loaded_ts = Arc::default();
+    }
+
     if checks.is_empty() {
         return Ok(());
     }
     let state = access.constraint_state(sql)?;
-    let (reader, _) = access.reader().await?;
+    let reader = access.reader().await?;
     let settings = access.view().timed_settings();
     access.guard().run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(checks, &settings)).await
 }
@@ -120,7 +127,6 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
-            pending.fill(staged.staging_copy.storage_id);
 
             let txn = access.kv_txn_for_locks().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {

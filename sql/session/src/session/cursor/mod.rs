@@ -262,15 +262,9 @@ impl Session {
     }
 
     /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a
-    /// savepoint. This affects cursors that lock rows ahead of their FETCH, or read a table that this transaction has
-    /// created or rewritten.
+    /// savepoint. This affects cursors that lock rows ahead of their FETCH.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
-        let catalog = self.snapshot();
-        let pending = self.ensure_open_transaction()?.pending.clone();
-        let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
-        let breaks_on_rollback =
-            |portal: &Portal| portal.may_lock_unfetched_rows() || portal.has_unfinished_scan_of(unpublished, &catalog);
-        self.materialize_portals_if(breaks_on_rollback, ExecutorRowSource::materialize).await
+        self.materialize_portals_if(Portal::may_lock_unfetched_rows, ExecutorRowSource::materialize).await
     }
 
     /// Applies `materialize` to each portal that passes `filter`, and whose query has not run to its end.

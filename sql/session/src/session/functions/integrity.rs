@@ -81,7 +81,7 @@ impl Session {
                     tables.iter().map(|id| (*id, Mode::AccessShare)).collect()
                 })
                 .await?;
-            let (reader, _) = access.reader_at_new_snapshot(&tables).await?;
+            let reader = access.reader_at_new_snapshot(&tables).await?;
 
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.

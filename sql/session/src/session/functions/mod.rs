@@ -225,7 +225,7 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
         return Ok(Datum::Null);
     }
 
-    let (reader, _) = access.reader().await?;
+    let reader = access.reader().await?;
     let value = access.backend.sequences.value(reader.main(), sequence).await?;
     Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
 }

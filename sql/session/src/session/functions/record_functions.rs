@@ -32,7 +32,7 @@ async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> 
         return Ok(vec![Value::Null, Value::Null]);
     };
 
-    let (reader, _) = access.reader().await?;
+    let reader = access.reader().await?;
     let value = access.backend.sequences.value(reader.main(), sequence).await?;
     Ok(vec![Value::Int8(value.last), Value::Bool(value.called)])
 }

@@ -65,17 +65,16 @@ impl SessionHost<'_> {
         query: &CachedQuery,
         scope: &CallScope,
     ) -> SqlResult<Option<Reader>> {
-        // `within` makes the reader see the enclosing statements' writes to tables that this transaction has created.
         let reader = match scope.snapshot() {
             SnapshotChoice::Fresh if is_read_only_query(query) => {
-                Some(self.shared_snapshot_reader(session)?.within(&session.transaction.fills).as_statement())
+                Some(self.shared_snapshot_reader(session)?.as_statement())
             }
             SnapshotChoice::Fresh => None,
             SnapshotChoice::Statement => self.scope.reader.cloned(),
             SnapshotChoice::Shared(shared) => {
                 if shared.get().is_none() {
                     let reader = self.shared_snapshot_reader(session)?;
-                    shared.get_or_init(|| Box::new(reader.within(&session.transaction.fills).as_statement()));
+                    shared.get_or_init(|| Box::new(reader.as_statement()));
                 }
                 shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
             }
@@ -103,7 +102,7 @@ impl SessionHost<'_> {
             return Ok(shared.reader.clone());
         }
 
-        let (reader, _) = self.statement_guard.block_on(session.transaction().reader())??;
+        let reader = self.statement_guard.block_on(session.transaction().reader())??;
         let expires = now + SHARED_SNAPSHOT_LIFETIME;
         let observations = OBSERVATIONS.get();
         let shared = SharedSnapshot {

@@ -6,7 +6,6 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
@@ -185,13 +184,6 @@ impl Portal {
     pub(crate) fn request_columnar_batches(&mut self) {
         self.result_form = ResultForm::Batches;
         self.formats = vec![Format::Binary];
-    }
-
-    /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
-    pub(crate) fn has_unfinished_scan_of(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
-        let is_reading = matches!(&self.progress, PortalState::Running(running) if running.has_rows_to_read());
-        let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
-        is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
 
     /// Returns whether the portal's running query may lock rows before they are fetched.

@@ -102,9 +102,9 @@ impl Portals {
         }
     }
 
-    /// Closes the portals that were started after the savepoint at this position, and those that the rollback breaks.
-    pub fn roll_back_to(&mut self, savepoint: usize, is_broken: impl Fn(&Portal) -> bool) {
-        self.0.retain(|_, portal| portal.savepoints <= savepoint && !is_broken(portal));
+    /// Closes the portals that were started after the savepoint at this position.
+    pub fn roll_back_to(&mut self, savepoint: usize) {
+        self.0.retain(|_, portal| portal.savepoints <= savepoint);
     }
 
     /// Runs CLOSE ALL. Fails like [`Self::close_cursor`].

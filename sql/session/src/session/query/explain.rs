@@ -269,7 +269,7 @@ impl Session {
                 None => self.plan_query(query, parameters)?,
             };
             executor::check_replica_identities(&plan, &self.snapshot())?;
-            let (reader, _) = self.guard().block_on(self.transaction().reader())??;
+            let reader = self.guard().block_on(self.transaction().reader())??;
             let spill = self.transaction.cumulative.spill.clone();
             Executor::start(plan, parameters.to_vec(), Some(reader), spill, Demand::All)
         };

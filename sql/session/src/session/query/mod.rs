@@ -17,22 +17,19 @@ use std::{borrow::Cow, cell::RefCell, sync::Arc};
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
-    table_locks::Mode,
 };
 use executor::{
     Executor,
     execution::Demand,
     plan_cache::{CachedPlan, CachedQuery, PlanCacheMode, PlanMaker, PlanSettings},
 };
-use gateway::thread;
-use kv::Txn;
 use pg::{CallScope, Runtime, Value};
 use planner::{
     PlanRequest,
     plan::{ColumnarMode, Plan},
 };
 use proto::Timestamp;
-use table::reader::{OpenFills, Reader};
+use table::reader::Reader;
 
 use super::{
     Session,
@@ -68,12 +65,6 @@ pub struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
-    /// A separate KV transaction for the query's writes to newly created tables, which other sessions cannot see yet.
-    /// It commits when the query ends.
-    new_table_txn: Option<Txn>,
-    /// The newly created tables that this query and the statements enclosing it are writing to. `None` if this query
-    /// does not write, or if the transaction has no such tables.
-    new_tables_being_filled: Option<OpenFills>,
     call_scope: CallScope,
     may_commit: bool,
     /// The number of rows returned so far.
@@ -258,14 +249,10 @@ impl Session {
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
 
-        // `filling` is a separate KV transaction for writes to the tables that this transaction has created.
-        let (reader, filling) = self.guard().block_on(async {
-            let (mut reader, filling) = match options.reader.take() {
-                Some(reader) => (reader, None),
-                None => {
-                    let (reader, filling) = self.transaction().reader().await?;
-                    (reader.within(&self.transaction.fills).as_statement(), filling)
-                }
+        let reader = self.guard().block_on(async {
+            let mut reader = match options.reader.take() {
+                Some(reader) => reader,
+                None => self.transaction().reader().await?.as_statement(),
             };
 
             // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
@@ -280,13 +267,11 @@ impl Session {
             // Tables that were rewritten after the snapshot must be read from their old storage.
             let mut access = self.transaction();
             access.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
-            access.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
+            access.make_readable(&plan.locks, &mut reader).await.map(|()| reader)
         })??;
 
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
-        let fills =
-            (filling.is_some() && query.writes).then(|| written_new_tables(&self.transaction.fills, &query, &reader));
 
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
@@ -299,8 +284,6 @@ impl Session {
             query,
             executor,
             reader,
-            new_table_txn: filling,
-            new_tables_being_filled: fills,
             call_scope: scope,
             may_commit,
             row_count: 0,
@@ -341,12 +324,7 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery {
-            query, executor, reader, new_tables_being_filled: fills, call_scope: scope, may_commit, ..
-        } = self;
-        // Statements that the query's functions run must see its writes to new tables (`fills`), so put those into the
-        // session meanwhile.
-        let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));
+        let RunningQuery { query, executor, reader, call_scope: scope, may_commit, .. } = self;
         session.transaction.active_queries.push(Arc::clone(query));
 
         let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
@@ -354,9 +332,6 @@ impl RunningQuery {
             session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
 
         session.transaction.active_queries.pop();
-        if let Some(fills) = outer_fills {
-            session.transaction.fills = fills;
-        }
         result
     }
 
@@ -402,24 +377,6 @@ impl RunningQuery {
             }
         }
 
-        // Writes to tables that this transaction has created commit with the query. Others cannot see those tables yet.
-        if let Some(filling) = self.new_table_txn.take() {
-            thread::block_on(Box::pin(session.transaction().commit_filling(Some(filling))))??;
-        }
         Ok(if self.query.write_kind.is_some() { self.executor.state.writes.row_count } else { self.row_count })
     }
-}
-
-/// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
-/// foreign key actions.
-fn written_new_tables(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -> OpenFills {
-    let mut fills = outer.clone();
-    let catalog = query.catalog();
-    let newest = reader.reading_newest();
-
-    let written_tables = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
-    for table in written_tables.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
-        fills.include(table.storage_id, &newest);
-    }
-    fills
 }

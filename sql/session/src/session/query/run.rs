@@ -8,7 +8,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, FenceOutcome,
+    FenceOutcome,
     error::{SqlError, SqlResult, SqlState},
     planted::Planted,
     types::Datum,
@@ -689,26 +689,12 @@ impl Session {
         Ok(tag.map_or(Step::Empty, Step::Done))
     }
 
-    /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
-    /// enclosing statement is still writing to, because it would miss that statement's rows.
+    /// Runs a utility statement for a function, and puts its notices among those that the function has raised.
     pub(crate) async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let before = self.snapshot();
         let earlier_notices = self.outbox.notice_count();
         let count = self.run_utility(text).await;
         self.outbox.order_notices(earlier_notices, &self.backend);
-        let count = count?;
-
-        let index_count = |catalog: &CatalogSnapshot, storage_id: u32| {
-            let table = catalog.tables().find(|table| table.storage_id == storage_id);
-            table.map(|table| table.indexes.len() + table.expression_indexes.len())
-        };
-        let fills = self.transaction.fills.tables();
-        if fills.iter().any(|(id, _)| index_count(&before, *id) != index_count(&self.snapshot(), *id)) {
-            return Err(SqlError::unsupported(
-                "rebuilding a new table within a statement that writes or references it",
-            ));
-        }
-        Ok(count)
+        count
     }
 }
 
@@ -740,8 +726,7 @@ fn run_key_plan<'a>(
     links: Option<table::constraint::ConstraintState>,
 ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
     Box::pin(async move {
-        // `filling` is a separate KV transaction for writes to the tables that this transaction has created.
-        let (mut reader, filling) = access.reader().await?;
+        let mut reader = access.reader().await?;
         access.make_readable(&statement.tables, &mut reader).await?;
         let now_us = access.ensure_open()?.now_us;
         let settings = access.view().format_settings_at(now_us);
@@ -779,9 +764,6 @@ fn run_key_plan<'a>(
             },
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };
-
-        drop(work);
-        access.commit_filling(filling).await?;
         Ok(running)
     })
 }

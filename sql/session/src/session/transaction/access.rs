@@ -6,13 +6,14 @@ use catalog::{
     error::{SqlError, SqlResult},
     garbage, store, user_types,
 };
+use ddl::PendingDdl;
 use futures::future::BoxFuture;
 use gateway::sequence::LockOwner;
-use kv::{CommitOptions, CommitTsFloor, Txn};
+use kv::Txn;
 use proto::Timestamp;
 use table::{
     reader::Reader,
-    write::{Isolation, RowLocking, locking, recorder::ChangeRecorder},
+    write::{Isolation, RowLocking, locking},
 };
 
 use super::{OpenTransaction, TransactionState};
@@ -131,9 +132,8 @@ impl TransactionAccess<'_> {
         self.ensure_open()
     }
 
-    /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
-    /// also returns a separate KV transaction in which the statement writes to those tables.
-    pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
+    /// Returns the reader through which a statement accesses rows.
+    pub async fn reader(&mut self) -> SqlResult<Reader> {
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
         // Tables that were rewritten after the snapshot are read from their old storage.
@@ -142,25 +142,24 @@ impl TransactionAccess<'_> {
             reader = reader.counting(trips);
         }
 
-        // `unpublished` are the key prefixes of the tables that this transaction has created or rewritten.
-        let open = self.ensure_open()?;
-        let unpublished: Arc<[u32]> = match &open.pending {
-            Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
-            _ => return Ok((reader, None)),
+        let Some(pending) = self.ensure_open()?.pending.clone().filter(|pending| !pending.unpublished.is_empty())
+        else {
+            return Ok(reader);
         };
-
-        // The new tables' rows get the `xmin` and the change recorder of the session's own transaction.
-        let filling = self.gateway.client().begin().await?;
-        filling.set_writer_id(reader.main().writer_id());
-        ChangeRecorder::share(reader.main(), &filling);
-        Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
+        let loaded_ts = match pending.loaded_ts.get() {
+            Some(loaded_ts) => *loaded_ts,
+            None => {
+                let now = self.gateway.client().timestamp().await?;
+                *pending.loaded_ts.get_or_init(|| now)
+            }
+        };
+        Ok(reader.with_unpublished(pending.unpublished.as_slice().into(), loaded_ts))
     }
 
     /// Returns a table reader like [`Self::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
     /// `tables` makes it unreadable at that snapshot.
-    pub(crate) async fn reader_at_new_snapshot(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
-        let (reader, filling) = self.reader().await?;
-        let reader = reader.at_fresh_snapshot();
+    pub(crate) async fn reader_at_new_snapshot(&mut self, tables: &[u32]) -> SqlResult<Reader> {
+        let reader = self.reader().await?.at_fresh_snapshot();
 
         let catalog = self.snapshot();
         let read_ts = reader.main().read_ts().await?;
@@ -168,7 +167,7 @@ impl TransactionAccess<'_> {
             return Err(SqlError::serialization("A table was changed since the transaction began."));
         }
 
-        Ok((reader, filling))
+        Ok(reader)
     }
 
     /// Returns the row locking options of the running statement.
@@ -178,27 +177,18 @@ impl TransactionAccess<'_> {
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
 
-    /// Commits `filling`, the separate KV transaction in which a statement has written newly created tables. Other
-    /// sessions cannot see those tables until the session's own transaction commits.
-    pub async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
-        let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
-
-        // Note the storage as garbage before its rows are committed, so that a crash cannot leave them behind forever.
-        let gateway = self.gateway;
-        if let Some(pending) = self.ensure_open()?.pending.as_mut().map(Arc::make_mut) {
-            let written_storage =
-                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
-            for storage_id in Vec::from_iter(written_storage) {
-                pending.fill(storage_id);
-                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
+    /// Keeps the rows of the tables that the transaction has created and dropped again out of its commit. Call it just
+    /// before `txn` commits or is prepared.
+    pub(super) async fn discard_rows_of_dropped_tables(&mut self, txn: &Txn, pending: &PendingDdl) -> SqlResult<()> {
+        for &storage_id in &pending.discarded {
+            let keys = store::rows_of(storage_id);
+            txn.discard_private_writes(&keys);
+            // Spilled rows commit all the same. The cleanup record keeps a crash from leaving them behind forever.
+            if txn.may_have_written(&keys) {
+                self.gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
             }
         }
-
-        let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
-        match Box::pin(filling.commit(options)).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(self.view().to_sql_error(error)),
-        }
+        Ok(())
     }
 
     /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.

@@ -81,7 +81,7 @@ impl Session {
         let mut triggers = Vec::new();
         while !queue.is_empty() {
             let state = self.transaction().constraint_state(sql)?;
-            let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
+            let reader = self.transaction().reader().await?;
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
 
             // The enforcer runs checks by itself until it reaches a step that needs the session.

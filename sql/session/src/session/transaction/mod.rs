@@ -29,7 +29,7 @@ use catalog::{
     table_locks::SessionId,
     user_types,
 };
-use ddl::{PendingDdl, savepoint::DdlSavepoint};
+use ddl::PendingDdl;
 use executor::plan_cache::CachedQuery;
 use futures::{
     FutureExt,
@@ -45,7 +45,6 @@ use table::{
     constraint::{DeferredEvents, DeferredSavepoint},
     counters::Counter,
     old_snapshot::OldSnapshot,
-    reader::OpenFills,
     write::{
         Isolation,
         recorder::{ChangeRecorder, NotedCatalog},
@@ -117,6 +116,13 @@ impl OpenTransaction {
         txn.read_ts_taken()
     }
 
+    /// Returns whether the transaction has created the table storage with this id since its last savepoint.
+    pub(crate) fn is_created_in_subtransaction(&self, storage_id: u32) -> bool {
+        let has_storage = |pending: &Arc<PendingDdl>| pending.unpublished.contains(&storage_id);
+        let at_savepoint = self.savepoints.last().and_then(|savepoint| savepoint.pending.as_ref());
+        self.pending.as_ref().is_some_and(has_storage) && !at_savepoint.is_some_and(has_storage)
+    }
+
     /// Fails with 25001 for a change of the isolation level after the first query.
     pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
         // A KV transaction that is still `AtFirstRead` has only taken locks, which does not count as a query.
@@ -150,9 +156,6 @@ pub struct Savepoint {
     pub place: kv::Savepoint,
     /// The [`Txn::writer_id`] of the subtransaction that follows the savepoint.
     pub writer_id: u64,
-    /// Running statements write newly created tables in separate KV transactions. This has a savepoint in each of them.
-    /// It is empty except for the savepoint of a PL/pgSQL block with EXCEPTION.
-    pub fills: Vec<(kv::Txn, kv::Savepoint)>,
     /// Whether the transaction was READ ONLY at the savepoint. Both ROLLBACK TO and RELEASE restore this.
     pub read_only: bool,
     /// The position in the transaction's list of row locks at the savepoint. ROLLBACK TO releases the later locks.
@@ -165,7 +168,7 @@ pub struct Savepoint {
     /// How many table locks were held at the savepoint, as (locks of queries and DML, DDL locks).
     pub tables: (usize, usize),
     /// The schema changes at the savepoint.
-    pub schema: DdlSavepoint,
+    pub pending: Option<Arc<PendingDdl>>,
     /// The position in the queued NOTIFY and LISTEN actions at the savepoint. ROLLBACK TO discards the later ones.
     pub notifications: gateway::notification::NotificationSavepoint,
     /// The settings at the savepoint.
@@ -208,8 +211,6 @@ pub(super) struct Transaction {
     pub routines: RoutineState,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
-    /// The tables that this transaction has created and that the running queries are writing to.
-    pub fills: OpenFills,
     /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
     /// COMMIT. It then must not be retried.
     pub has_lasting_effect: bool,
@@ -271,7 +272,6 @@ impl Transaction {
             message_us: None,
             routines: Default::default(),
             active_queries: Vec::new(),
-            fills: Default::default(),
             has_lasting_effect: false,
             is_speculative: false,
             nextval_calls: 0,
@@ -742,6 +742,10 @@ impl TransactionAccess<'_> {
         self.transaction.tables.left().await;
         // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+
+        if let Some(pending) = pending {
+            Box::pin(self.discard_rows_of_dropped_tables(txn, pending)).await.inspect_err(|_| txn.rollback())?;
+        }
 
         // The catalog is written in the same KV transaction as the rows, so both commit or neither does.
         let mut version = None;

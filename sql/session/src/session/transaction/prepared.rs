@@ -96,6 +96,9 @@ impl Session {
         // As in a commit, first wait for the release of table locks that an earlier ROLLBACK TO has started.
         self.transaction.tables.left().await;
         self.transaction.fence.begin_commit()?;
+        if let Some(pending) = self.ensure_open_transaction()?.pending.clone() {
+            self.transaction().discard_rows_of_dropped_tables(&txn, &pending).await?;
+        }
         if let Some(recorder) = ChangeRecorder::of(&txn) {
             recorder.finish(&txn, &self.catalog.of(self.backend.database.id))?;
         }

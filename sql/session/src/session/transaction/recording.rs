@@ -26,8 +26,8 @@ const MAX_LOGICAL_MESSAGE_BYTES: usize = 8 << 20;
 async fn record_rows_as_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
     let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
 
-    // The rows were committed by separate transactions, so read them at a new snapshot.
-    let reader = txn.client().begin().await?;
+    // A bulk load may have stored rows after the transaction's snapshot.
+    let reader = txn.at_fresh_snapshot();
     let mut scan = reader.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {

@@ -6,14 +6,10 @@
 use std::sync::Arc;
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use ddl::{
-    PendingDdl,
-    savepoint::{DdlSavepoint, StorageMove},
-};
 use table::write::recorder::ChangeRecorder;
 
 use super::{ChangedSettings, OpenTransaction, Savepoint, Transaction, TransactionState};
-use crate::session::{Session, TransactionAccess, TransactionStatus, query::run::run_interruptible};
+use crate::session::{Session, TransactionAccess, TransactionStatus};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
@@ -48,9 +44,6 @@ impl Transaction {
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
         txn.set_writer_id(id);
-        for (_, filling) in self.fills.tables() {
-            filling.set_writer_id(id);
-        }
     }
 }
 
@@ -66,7 +59,6 @@ impl Session {
         let advisory = self.backend.advisory.place();
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
-        let gateway = Arc::clone(&self.gateway);
 
         let open = self.ensure_open_transaction()?;
         if open.savepoints.len() == MAX_SAVEPOINTS {
@@ -74,8 +66,7 @@ impl Session {
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
 
-        let last = open.savepoints.last().map(|savepoint| &savepoint.schema);
-        let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), last).await?;
+        let pending = open.pending.clone();
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();
         let place = txn.savepoint();
@@ -84,13 +75,12 @@ impl Session {
             name,
             place,
             writer_id: txn.new_writer_id(),
-            fills: Vec::new(),
             rows: txn.lock_place(),
             unlocking: None,
             read_only,
             advisory,
             tables,
-            schema,
+            pending,
             notifications,
             settings,
             deferred,
@@ -124,25 +114,13 @@ impl Session {
 
     /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
     pub(crate) async fn rollback_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
-        let (position, schema, pending) = match &self.transaction.state {
-            TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
-                let position = find_savepoint(open, name)?;
-                (position, open.savepoints[position].schema.clone(), open.pending.clone())
-            }
-            _ => return Err(no_savepoint_error(name)),
-        };
-
-        // Compute the restored schema before anything is undone, so that an error here leaves the transaction as it
-        // was.
-        let gateway = Arc::clone(&self.gateway);
-        let (restored, moves) =
-            run_interruptible(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
-
         let (TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. }) =
             &mut self.transaction.state
         else {
             return Err(no_savepoint_error(name));
         };
+        let position = find_savepoint(open, name)?;
+
         // An error has started to release row locks in the background. That must end before rows are locked again.
         let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
         if let Some(unlocking) = unlocking {
@@ -151,12 +129,7 @@ impl Session {
 
         open.savepoints.truncate(position + 1);
         open.large_objects.roll_back_to(position);
-        // `moves` are new tables that are restored by a copy to another key prefix. A cursor that still scans the old
-        // prefix is closed.
-        let moved_storage = Vec::from_iter(moves.iter().map(|(from, _)| *from));
-        self.portals.roll_back_to(position, |portal| {
-            pending.as_ref().is_some_and(|pending| portal.has_unfinished_scan_of(&moved_storage, &pending.catalog))
-        });
+        self.portals.roll_back_to(position);
         open.read_only = open.savepoints[position].read_only;
 
         if let Some(txn) = &open.txn
@@ -165,7 +138,6 @@ impl Session {
             // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
             // more.
             open.savepoints.clear();
-            gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
             self.abort_after_error(false);
             return Err(error.into());
         }
@@ -202,53 +174,38 @@ impl Session {
         self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
         self.transaction.cumulative.counters.begin_subtransaction(position + 1);
 
-        self.transaction().roll_back_schema_changes(position, restored, moves).await?;
+        self.transaction().roll_back_schema_changes(position)?;
         // Another session that hears of the rollback from the client must find the locks free.
         self.transaction.wait_for_lock_release(&self.backend).await;
         Ok(())
     }
 
     /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
-    ///
-    /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
-    /// of those transactions gets a savepoint too.
     pub(crate) async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.ensure_open_transaction()?.savepoints.len();
         self.define_savepoint(exception_block_savepoint_name(position)).await?;
-        let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
-        if let Some(savepoint) = self.ensure_open_transaction()?.savepoints.last_mut() {
-            savepoint.fills = fills;
-        }
         Ok(position)
     }
 
     /// Rolls back to the savepoint that [`Self::begin_subtransaction`] has set at `position`.
     pub(crate) async fn roll_back_subtransaction(&mut self, position: usize) -> SqlResult<()> {
-        let fills = self.ensure_open_transaction()?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
-        for (txn, place) in fills.unwrap_or_default() {
-            txn.roll_back_to(&place).await?;
-        }
         self.rollback_to_savepoint(&exception_block_savepoint_name(position)).await
     }
 }
 
 impl TransactionAccess<'_> {
     /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the newer storage.
-    async fn roll_back_schema_changes(
-        &mut self,
-        position: usize,
-        restored: Option<PendingDdl>,
-        moves: Vec<StorageMove>,
-    ) -> SqlResult<()> {
+    fn roll_back_schema_changes(&mut self, position: usize) -> SqlResult<()> {
         let gateway = Arc::clone(self.gateway);
         let open = self.ensure_open()?;
+        let restored = open.savepoints[position].pending.clone();
         if let Some(pending) = &open.pending {
-            let (storage, indexes) = pending.made_since(restored.as_ref());
+            let (storage, indexes) = pending.made_since(restored.as_deref());
             gateway.collect(storage);
             gateway.collect_indexes(indexes);
         }
 
-        open.pending = restored.map(Arc::new);
+        open.pending = restored;
         let txn = open.txn.clone();
         // A new subtransaction begins: it gets its own `xmin`, and logical decoding forgets the undone schema changes.
         if let Some(txn) = &txn {
@@ -256,13 +213,6 @@ impl TransactionAccess<'_> {
             if let Some(recorder) = ChangeRecorder::of(txn) {
                 recorder.roll_back_to(open.savepoints[position].noted_catalog.clone());
             }
-        }
-
-        if !moves.is_empty() {
-            // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
-            // savepoint, because the transaction may roll back to it again.
-            let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
-            open.savepoints[position].schema = schema?;
         }
 
         // Bring all that depends on the catalog in line with the restored schema.

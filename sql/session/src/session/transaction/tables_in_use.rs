@@ -42,8 +42,7 @@ impl Session {
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
             let Some(index) = table.indexes.iter().find(|descriptor| descriptor.id == index) else { continue };
-            let (reader, _) = self.transaction().reader().await?;
-            let reader = reader.at_fresh_snapshot();
+            let reader = self.transaction().reader().await?.at_fresh_snapshot();
             if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
                 check_tables.insert(table.id);
             }
@@ -99,7 +98,7 @@ impl Session {
         // The constraints' expressions may call users' functions, which run only on the session's dedicated thread.
         gateway::thread::enter().await?;
         let target = &Target::of(table);
-        let reader = self.transaction().reader().await?.0.at_fresh_snapshot();
+        let reader = self.transaction().reader().await?.at_fresh_snapshot();
         let guard = self.guard();
         let evaluator = &SessionEvaluator::new(self);
 

@@ -574,11 +574,10 @@ impl TransactionAccess<'_> {
         self.name_resolution.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
 
+        // The statement may have bulk-loaded rows or index entries.
+        pending.loaded_ts = Arc::default();
+
         let open = self.ensure_open()?;
-        if let Some(current) = &open.pending {
-            // The statement worked on a copy, while its functions counted their writes to new tables in the original.
-            pending.keep_fills_of(current);
-        }
         // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));

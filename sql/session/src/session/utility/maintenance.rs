@@ -283,7 +283,8 @@ impl Session {
 
         let catalog = self.snapshot();
         let statistics = Arc::clone(self.gateway.statistics());
-        let options = analyze_options(&self.view(), columns)?;
+        let txn = self.ensure_open_transaction()?.txn.clone();
+        let options = AnalyzeOptions { txn, ..analyze_options(&self.view(), columns)? };
         for table in catalog.visible_descendants(id) {
             if table.id == id || table.family.partition.is_none() {
                 let warnings = {
@@ -309,6 +310,7 @@ fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<Anal
         target: view.settings.show(STATISTICS_TARGET_SETTING)?.parse().unwrap_or(DEFAULT_TARGET),
         // Without a search path, an expression finds the names in its functions as an index does.
         format: FormatSettings { user: pg::User::default(), search_path: None, ..view.timed_settings() },
+        txn: None,
     })
 }
 

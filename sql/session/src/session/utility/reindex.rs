@@ -220,9 +220,8 @@ impl Session {
         let index = &codec.descriptor;
         self.backend.begins_progress(COMMAND_TAG, table.id, index.id);
 
-        // A table that this transaction has created is "unpublished": no one else sees it, so its rows need no locks,
-        // and it is written in the separate KV transaction `filling`.
-        let (reader, filling) = self.transaction().reader_at_new_snapshot(&[table.id]).await?;
+        // A table that this transaction has created is "unpublished": no one else sees it, so its rows need no locks.
+        let reader = self.transaction().reader_at_new_snapshot(&[table.id]).await?;
         let locking = Some(self.transaction().row_lock_options(COMMAND_TAG)?)
             .filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
@@ -233,8 +232,6 @@ impl Session {
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
         }
-
-        self.transaction().commit_filling(filling).await?;
 
         // An invalid index is complete now, so it becomes valid when the transaction commits.
         if !index.public {
