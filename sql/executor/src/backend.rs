@@ -8,7 +8,7 @@ use table::{
     load::LoadWriter,
 };
 
-use crate::trigger::TriggerQueue;
+use crate::{LocatorKeys, trigger::TriggerQueue};
 
 /// The session's services for a running statement. They are called only on the session's thread.
 pub trait Backend: WriteBackend {
@@ -24,6 +24,8 @@ pub trait Backend: WriteBackend {
     fn distribution(&self) -> planner::plan::ColumnarMode {
         planner::plan::ColumnarMode::Off
     }
+    /// Returns the row keys of the hashed `ctid`s that the transaction has computed.
+    fn locator_keys(&self) -> SqlResult<LocatorKeys>;
     /// Monotonic time, for EXPLAIN ANALYZE.
     fn elapsed(&self) -> Duration;
     /// Returns all rows of the system table that `scan` reads, as of `txn`. Fails with 0A000 for a system table whose

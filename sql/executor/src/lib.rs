@@ -26,6 +26,7 @@ mod run;
 pub mod trigger;
 mod trigger_call;
 
+pub use locator_keys::LocatorKeys;
 pub use operator::modify_table::check_replica_identities;
 pub use operator::reversible::{Direction, forward_only};
 pub use run::Executor;

@@ -7,7 +7,7 @@ mod outer_row;
 mod subplan;
 mod write;
 
-use std::future::Future;
+use std::{collections::BTreeMap, future::Future};
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -70,7 +70,8 @@ pub struct ExecutionState {
     cte_states: Vec<Option<Box<cte::CteState>>>,
     create_operator: fn(&Node) -> Box<dyn AnyOperator>,
     outer_row_tracker: outer_row::OuterRowTracker,
-    locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
+    /// For each table (by storage id), how many full scans were made to find `ctid`s whose keys were unknown.
+    pub(crate) ctid_search_counts: BTreeMap<u32, u32>,
     interrupt_check_counter: u32,
     pub(crate) expression_memo: eval::Memo,
     /// The error of a failed subplan. Expressions can only propagate a `pg::Error`, which loses details, so the
@@ -79,10 +80,6 @@ pub struct ExecutionState {
 }
 
 impl ExecutionState {
-    pub(crate) fn locator_keys(&mut self) -> &mut crate::locator_keys::LocatorKeys {
-        self.locator_keys.get_or_insert_with(|| Box::new(crate::locator_keys::LocatorKeys::new(&self.spill)))
-    }
-
     pub(crate) fn new(
         plan: &Plan,
         parameters: Vec<Value>,
@@ -102,7 +99,7 @@ impl ExecutionState {
             cte_states: plan.ctes.iter().map(|_| None).collect(),
             create_operator: create,
             outer_row_tracker: Default::default(),
-            locator_keys: None,
+            ctid_search_counts: BTreeMap::new(),
             interrupt_check_counter: 0,
             expression_memo: eval::Memo::default(),
             subplan_error: None,

@@ -81,6 +81,10 @@ impl Backend for SessionlessBackend<'_, '_> {
         false
     }
 
+    fn locator_keys(&self) -> SqlResult<crate::LocatorKeys> {
+        needs_session()
+    }
+
     fn elapsed(&self) -> Duration {
         Duration::ZERO
     }

@@ -141,6 +141,9 @@ async fn an_index_with_more_equalities_replaces_a_range_of_the_primary_key() {
 async fn check_read(session: &mut LocalSession, sql: &str, path: &str) {
     let plan = ask(session, &format!("EXPLAIN {sql}")).await.expect(sql);
     assert!(plan.contains(path), "{sql}: {plan}");
+    // postgres_fdw parses the estimate of the top node, whatever kind of plan that is.
+    assert!(plan.contains("  (cost=") && plan.contains(" rows=") && plan.contains(" width="), "{sql}: {plan}");
+
     let general = ask(session, &format!("{sql} OFFSET 0")).await.expect(sql);
     assert_eq!(ask(session, sql).await, Ok(general), "{sql}");
 }

@@ -293,7 +293,7 @@ fn visit_index_row_keys(
 }
 
 /// Passes to `sink` the storage keys of the rows with the given `ctid`s. A `ctid` is a hash, so it takes a full table
-/// scan to find one that this statement did not compute. A second such scan caches every row's `ctid`, so no third is
+/// scan to find one that this transaction did not compute. A second such scan caches every row's `ctid`, so no third is
 /// needed.
 fn visit_ctid_row_keys(
     node: NodeRef<Scan>,
@@ -302,10 +302,12 @@ fn visit_ctid_row_keys(
     sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     let table = &node.table;
-    // First serve the `ctid`s whose keys this statement has recorded.
+    let locator_keys = execution.backend.locator_keys()?;
+
+    // First serve the `ctid`s whose keys the transaction has recorded.
     let mut unknown_locators = BTreeSet::new();
     for locator in locators {
-        let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
+        let keys = locator_keys.get(*locator, &table.rows().start)?;
         if keys.is_empty() {
             unknown_locators.insert(*locator);
         }
@@ -314,7 +316,7 @@ fn visit_ctid_row_keys(
         }
     }
 
-    let full_scans = execution.state.locator_keys().searches.get(&table.storage_id).copied().unwrap_or(0);
+    let full_scans = execution.state.ctid_search_counts.get(&table.storage_id).copied().unwrap_or(0);
     // After two full scans every row's `ctid` is cached, so an unknown one matches no row.
     if unknown_locators.is_empty() || full_scans > 1 {
         return Ok(true);
@@ -330,7 +332,7 @@ fn visit_ctid_row_keys(
             Step::Row(key, value) => {
                 let locator = Locator::of(table, &codec, key, value)?;
                 if full_scans == 1 && !locator.is_exact(table) {
-                    execution.state.locator_keys().insert(locator, key)?;
+                    locator_keys.insert(locator, key)?;
                 }
                 if unknown_locators.contains(&locator) && !sink(key)? {
                     return Ok(false);
@@ -344,7 +346,7 @@ fn visit_ctid_row_keys(
         }
     }
 
-    execution.state.locator_keys().searches.insert(table.storage_id, full_scans + 1);
+    execution.state.ctid_search_counts.insert(table.storage_id, full_scans + 1);
     Ok(true)
 }
 

@@ -144,11 +144,11 @@ impl ScanProjection {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
 
-        // A hashed `ctid` is recorded with its key, so that the statement can find the row by it. It must be unique.
+        // A hashed `ctid` is recorded with its key, so that the transaction can find the row by it. It must be unique.
         if let Some(ctid_state) = &mut self.ctid_state
             && !ctid_state.current_ctid.is_exact(&node.table)
         {
-            execution.state.locator_keys().insert(ctid_state.current_ctid, key)?;
+            execution.backend.locator_keys()?.insert(ctid_state.current_ctid, key)?;
             let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             let is_new = returned_ctids.insert(&ctid_state.current_ctid.to_bytes())?;
             if !is_new {

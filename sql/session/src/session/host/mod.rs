@@ -173,6 +173,10 @@ impl Backend for SessionHost<'_> {
         session.gateway.is_busy_beside(&session.backend)
     }
 
+    fn locator_keys(&self) -> SqlResult<executor::LocatorKeys> {
+        Ok(self.session.borrow().transaction.locator_keys())
+    }
+
     fn elapsed(&self) -> Duration {
         self.statement_guard.clock.now().0
     }

@@ -19,7 +19,7 @@ use kv::{RoundTrips, critical_path::PathMark};
 use pg::Value;
 use planner::{
     explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
-    plan::{ColumnarOperator, Instrumentation},
+    plan::{ColumnarOperator, Estimate, Instrumentation},
 };
 use proto::KeyRange;
 use scalar::Env;
@@ -302,6 +302,20 @@ impl Session {
         Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips })
     }
 
+    /// Returns the planner's estimate for the statement of a portal that has a key plan. Clients such as `postgres_fdw`
+    /// parse the estimate of a plan's top node.
+    fn estimate_key_plan(&mut self, key_plan_portal: &Portal) -> SqlResult<Option<Estimate>> {
+        let mut portal = Portal::new(Arc::clone(&key_plan_portal.prepared), key_plan_portal.params.clone());
+        let catalog = self.snapshot();
+        self.preparer().replan_for_executor(&mut portal, &catalog)?;
+
+        let PlanKind::Query(statement) = &portal.plan.kind else {
+            return Err(SqlError::internal("a key plan was kept"));
+        };
+        let bound_plan = self.plan_for_parameters(statement, &portal)?;
+        Ok(bound_plan.plan.map(|cached_plan| cached_plan.plan.root.estimate))
+    }
+
     /// Explains a key plan (direct key accesses). With ANALYZE, also runs it and discards its rows.
     async fn explain_key_plan(
         &mut self,
@@ -313,6 +327,9 @@ impl Session {
         let settings = self.settings.format.clone();
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
+        if options.costs {
+            plan.estimate = self.estimate_key_plan(&portal)?;
+        }
 
         let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();

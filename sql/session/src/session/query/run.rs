@@ -381,7 +381,7 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction().check_key_plan_access_mode(plan)?;
-        let reads_newest = single && plan.as_of.is_none() && !self.ensure_open_transaction()?.reads_nearest;
+        let reads_newest = single && plan.as_of.is_none() && !self.ensure_open_transaction()?.past_read.reads_nearest;
         if reads_newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
         }

@@ -26,7 +26,8 @@ impl Session {
         // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes, and reads
         // of current data in a block, under READ COMMITTED and without uncommitted DDL.
         let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
-        let is_current_read = open.explicit && !open.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
+        let is_current_read =
+            open.explicit && !open.past_read.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
         if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
             return None;
         }

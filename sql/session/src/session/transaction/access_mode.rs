@@ -20,7 +20,7 @@ impl TransactionAccess<'_> {
     fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.ensure_open()?;
         let read_only = open.read_only;
-        let is_current = open.past_catalog.is_none() && !open.reads_nearest;
+        let is_current = open.past_read.catalog.is_none() && !open.past_read.reads_nearest;
 
         self.backend.sequences.set_read_only(read_only);
         self.backend.sequences.set_lock_timeout(self.settings.parsed.lock_timeout);
@@ -87,14 +87,15 @@ impl TransactionAccess<'_> {
         let open = self.ensure_open()?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if open.read_only && !read_only {
-            if open.past_catalog.is_some() {
+            if open.past_read.catalog.is_some() {
                 return Err(SqlError::syntax("a transaction AS OF SYSTEM TIME is read-only"));
             }
             if !open.savepoints.is_empty() {
                 return too_late("cannot set transaction read-write mode inside a read-only transaction");
             }
             // A KV transaction that is still `AtFirstRead` has only taken locks, which does not count as a query.
-            if open.reads_nearest || (open.txn.is_some() && open.first_snapshot != FirstSnapshot::AtFirstRead) {
+            if open.past_read.reads_nearest || (open.txn.is_some() && open.first_snapshot != FirstSnapshot::AtFirstRead)
+            {
                 return too_late("transaction read-write mode must be set before any query");
             }
         }

@@ -30,7 +30,7 @@ const MAX_CACHED_TIMESTAMP_AGE: Duration = Duration::from_secs(1);
 impl Transaction {
     fn as_of_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
         match &self.state {
-            TransactionState::Open(open) => open.past_catalog.as_ref(),
+            TransactionState::Open(open) => open.past_read.catalog.as_ref(),
             _ => None,
         }
     }
@@ -87,7 +87,7 @@ impl TransactionAccess<'_> {
 
             let open = self.ensure_open()?;
             open.txn = Some(client.begin_near(read_ts));
-            open.reads_nearest = true;
+            open.past_read.reads_nearest = true;
             open.read_only = true;
             open.isolation = Isolation::RepeatableRead;
             Ok(())
@@ -143,8 +143,8 @@ impl TransactionAccess<'_> {
 
         let open = self.ensure_open()?;
         open.txn = Some(txn);
-        open.reads_nearest = true;
-        open.past_catalog = past;
+        open.past_read.reads_nearest = true;
+        open.past_read.catalog = past;
         open.read_only = true;
         open.isolation = Isolation::RepeatableRead;
         Ok(())

@@ -16,7 +16,12 @@ pub(super) mod table_locks;
 mod tables_in_use;
 mod triggers;
 
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use catalog::{
     CatalogSnapshot, LeasedCatalog, SchemaFence,
@@ -30,7 +35,7 @@ use catalog::{
     user_types,
 };
 use ddl::PendingDdl;
-use executor::plan_cache::CachedQuery;
+use executor::{LocatorKeys, plan_cache::CachedQuery};
 use futures::{
     FutureExt,
     future::{BoxFuture, select},
@@ -88,10 +93,7 @@ pub struct OpenTransaction {
     pub read_only: bool,
     /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
     pub deferrable: bool,
-    /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
-    pub past_catalog: Option<Arc<CatalogSnapshot>>,
-    /// Whether the transaction reads a past snapshot from the nearest replicas.
-    pub reads_nearest: bool,
+    pub past_read: PastRead,
     pub isolation: Isolation,
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
@@ -103,6 +105,17 @@ pub struct OpenTransaction {
     pub settings: Option<ChangedSettings>,
     /// Constraints that are checked at COMMIT.
     pub deferred: Arc<Mutex<DeferredEvents>>,
+    /// The row keys of the hashed `ctid`s that the transaction has computed, from the first of them on.
+    pub locator_keys: OnceLock<LocatorKeys>,
+}
+
+/// How a transaction reads a past snapshot. The default reads the present.
+#[derive(Default)]
+pub struct PastRead {
+    /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
+    pub catalog: Option<Arc<CatalogSnapshot>>,
+    /// Whether the transaction reads a past snapshot from the nearest replicas.
+    pub reads_nearest: bool,
 }
 
 impl OpenTransaction {
@@ -291,6 +304,15 @@ impl Transaction {
         }
     }
 
+    /// Returns the open transaction's map of `ctid`s to row keys, or an empty map if no transaction is open.
+    pub(super) fn locator_keys(&self) -> LocatorKeys {
+        let empty_map = || LocatorKeys::new(&self.cumulative.spill);
+        match &self.state {
+            TransactionState::Open(open) => open.locator_keys.get_or_init(empty_map).clone(),
+            _ => empty_map(),
+        }
+    }
+
     pub(super) fn as_open_mut(&mut self) -> Option<&mut OpenTransaction> {
         match &mut self.state {
             TransactionState::Open(open) => Some(open),
@@ -317,14 +339,14 @@ impl Transaction {
                 pending: None,
                 read_only: settings.parsed.default_read_only,
                 deferrable: settings.parsed.default_deferrable,
-                past_catalog: None,
-                reads_nearest: false,
+                past_read: PastRead::default(),
                 isolation: settings.parsed.default_isolation,
                 savepoints: Vec::new(),
                 large_objects: Default::default(),
                 staged: None,
                 settings: None,
                 deferred: Arc::default(),
+                locator_keys: OnceLock::new(),
             };
             self.state = TransactionState::Open(Box::new(open));
             self.update_timeout_timer(settings, gateway, backend);

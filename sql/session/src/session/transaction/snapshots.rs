@@ -33,7 +33,7 @@ impl TransactionAccess<'_> {
 
         let txn = self.txn().await?;
         // The transaction's start timestamp protects only snapshots from that time on against garbage collection.
-        if self.ensure_open()?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
+        if self.ensure_open()?.past_read.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
 
