@@ -42,7 +42,7 @@ fn replaces_condition(key: &JoinKey) -> bool {
 /// type, returns the column with that order.
 fn compared_column(condition: &Expr, reads_inner: &dyn Fn(&Expr) -> bool) -> Option<SortKey> {
     // A third operand is a collation.
-    if condition.children().len() != 2 {
+    if condition.children().into_iter().count() != 2 {
         return None;
     }
 
