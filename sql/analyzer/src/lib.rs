@@ -37,7 +37,7 @@ pub use self::analyzer::{Analyzer, ExpressionScope, Parameters, Precedence, Vari
 pub use self::builtin_operator::builtin_operator;
 pub use self::lookups::{Lookup, Lookups, clock_probe_shift};
 pub use self::place::Place;
-pub use self::resolve::{Coercion, SortOperators, is_polymorphic};
+pub use self::resolve::{Coercion, KeyEquality, SortOperators, is_polymorphic};
 pub use self::routine::{FunctionCall, locate_in_statement, standard_statements};
 pub use self::{
     copy_from::CopyFrom,

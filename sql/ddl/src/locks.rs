@@ -229,6 +229,23 @@ impl<'a> LockCollector<'a> {
         table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
     }
 
+    /// Locks the tables on the other side of the foreign keys over a column whose values change. Their writers may go
+    /// on, but two such changes would each be validated against the old values of the other.
+    fn lock_foreign_key_partners(&mut self, table: &Table, column: &str) {
+        let catalog = self.catalog;
+        for member in catalog.descendants(table.id) {
+            let Some(at) = member.position(column) else { continue };
+            for key in member.foreign_keys.iter().filter(|key| key.columns.contains(&at)) {
+                self.add(key.parent, Mode::ShareUpdateExclusive);
+            }
+            for (child, key) in catalog.keys_on(member) {
+                if key.parent == member.id && key.referenced.contains(&at) {
+                    self.add(child.id, Mode::ShareUpdateExclusive);
+                }
+            }
+        }
+    }
+
     fn lock_for_truncate(&mut self, target: &TableTarget, cascade: bool) {
         let Ok(table) = self.catalog.relation(&target.name) else { return };
         let mut tables = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
@@ -307,6 +324,9 @@ impl<'a> LockCollector<'a> {
                 for member in chain.into_iter().rev() {
                     self.add(member.id, Mode::ShareUpdateExclusive);
                 }
+            }
+            AlterAction::AlterColumn(name, ColumnAction::SetType { .. } | ColumnAction::SetExpression(_)) => {
+                self.lock_foreign_key_partners(table, name)
             }
             AlterAction::AlterColumn(name, change) => {
                 let mode = match change {

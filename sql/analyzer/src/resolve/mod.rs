@@ -13,7 +13,11 @@ mod polymorphism;
 mod type_name;
 mod types;
 
-pub use self::{coerce::Coercion, ordering::SortOperators, polymorphism::is_polymorphic};
+pub use self::{
+    coerce::Coercion,
+    ordering::{KeyEquality, SortOperators},
+    polymorphism::is_polymorphic,
+};
 pub(crate) use self::{
     coerce::Conversion,
     common_type::common_typmod,

@@ -8,6 +8,7 @@ use pg::{
     oid,
 };
 
+use super::{Coercion, is_polymorphic};
 use crate::{analyzer::Analyzer, lookups::Lookup, syntax::error_at};
 
 const LESS: i16 = 1;
@@ -28,7 +29,45 @@ pub struct SortOperators {
     pub hashable: bool,
 }
 
+/// The oids of the types in which a foreign key compares a referenced column with a referencing one. None is a domain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyEquality {
+    /// The type in which the operator takes the referenced column.
+    pub referenced: u32,
+    /// The type in which the operator takes the referencing column.
+    pub referencing: u32,
+    /// The type whose own equality gives the operator's result, once both columns are cast to it.
+    pub common: u32,
+}
+
 impl Analyzer<'_> {
+    /// Chooses the equality of a foreign key from the referenced type's B-tree class, as PostgreSQL does: the operator
+    /// of its family for both types, or else its own after implicit casts. Returns `None` if there is neither.
+    pub fn key_equality(&self, referenced: u32, referencing: u32) -> Option<KeyEquality> {
+        let referenced_base = self.base_type(referenced);
+        let referencing_base = self.base_type(referencing);
+        let class = self.default_operator_class(referenced, BTREE);
+        let input = class.as_ref().map_or(referenced_base, |class| class.input_type);
+
+        let family_operators = class.map_or(&[][..], |class| builtin::family_operators(class.family));
+        if family_operators.iter().any(|row| (row.left, row.right, row.strategy) == (input, referencing_base, EQUAL)) {
+            // `text` has an implicit cast to `name`, which truncates it.
+            let is_wider =
+                referencing_base != oid::NAME && self.can_coerce(input, referencing_base, Coercion::Implicit);
+            let common = if is_wider { referencing_base } else { input };
+            return Some(KeyEquality { referenced: input, referencing: referencing_base, common });
+        }
+
+        if !self.can_coerce_all(&[referenced, referencing], &[input, input], Coercion::Implicit) {
+            return None;
+        }
+        if is_polymorphic(input) || input == oid::RECORD {
+            let common = referenced_base;
+            return Some(KeyEquality { referenced: referenced_base, referencing: referencing_base, common });
+        }
+        Some(KeyEquality { referenced: input, referencing: input, common: input })
+    }
+
     /// Returns the default operator class of an access method for a type, or for one that it converts to for free.
     pub fn default_operator_class(&self, ty: u32, method: u32) -> Option<Arc<OperatorClass>> {
         let ty = self.base_type(ty);

@@ -12,10 +12,9 @@ use catalog::{
     descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Action,
-    types::PgType,
 };
 use gateway::Gateway;
-use pg::CastContext;
+use table::constraint::foreign::are_comparable;
 
 use super::{DdlTransaction, validate};
 use crate::{PendingDdl, index::joined};
@@ -53,7 +52,7 @@ pub fn described(
 
     let name = choose_name(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
     for (child_column, other) in columns.iter().zip(&referenced) {
-        check_types(&name, (child, *child_column), (parent, *other))?;
+        check_types(catalog, &name, (child, *child_column), (parent, *other))?;
     }
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
@@ -257,32 +256,14 @@ fn choose_name(
     }
 }
 
-/// Returns whether the types of a referencing and a referenced column are equal or both character strings, or
-/// whether an integer references an integer or a `numeric`.
-fn are_types_alike(from: PgType, to: PgType) -> bool {
-    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
-    from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
-}
-
-/// Returns whether each value of either type equals at most one of the other, whatever the session's settings are.
-/// Foreign keys need that, because they convert a value and then search for it.
-fn converts_exactly(from: PgType, to: PgType) -> bool {
-    use catalog::types::PgType::{Date, Float4, Float8, Int2, Int4, Name, Other, Text, Timestamp, Varchar};
-    use pg::oid::{BIT, CIDR, INET, VARBIT};
-    matches!(
-        (from, to),
-        (Int2 | Float8, Float4)
-            | (Int2 | Int4 | Float4, Float8)
-            | (Date, Timestamp)
-            | (Timestamp, Date)
-            | (Name, Text | Varchar)
-            | (Text, Name)
-    ) || matches!((from, to), (Other(CIDR | INET), Other(CIDR | INET)) | (Other(BIT | VARBIT), Other(BIT | VARBIT)))
-}
-
 /// Fails with 42804 if the referencing and the referenced column have incompatible types, and with 0A000 if comparing
-/// them rounds or depends on the time zone. Fails with 42P21 if only one has a certain nondeterministic collation.
-fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
+/// them calls a user's function. Fails with 42P21 if only one has a certain nondeterministic collation.
+fn check_types(
+    catalog: &CatalogSnapshot,
+    name: &str,
+    child_column: (&TableDescriptor, usize),
+    other: (&TableDescriptor, usize),
+) -> SqlResult<()> {
     let collations = [child_column, other].map(|(table, at)| table.collation_of(&table.columns[at]));
     let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
     let merges_texts =
@@ -293,24 +274,17 @@ fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&Tab
             .with_detail("If either collation is nondeterministic, then both collations have to be the same."));
     }
 
-    let [a, b] = [child_column, other].map(|column| column.column_type.pg_type);
-    let [from, to] = [a, b].map(PgType::below_domains);
-    if are_types_alike(from, to) || converts_exactly(from, to) {
+    if are_comparable(catalog, child_column.column_type, other.column_type)? {
         return Ok(());
     }
 
-    let is_time = |pg_type: PgType| matches!(pg_type, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
-    if (is_time(from) && is_time(to)) || pg::Builtin::cast(from.oid(), (to.oid(), -1), CastContext::Implicit).is_some()
-    {
-        return Err(SqlError::unsupported(format!("a foreign key from {} to {}", a.sql_name(), b.sql_name())));
-    }
     let message = format!("foreign key constraint \"{name}\" cannot be implemented");
     Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
         "Key columns \"{}\" of the referencing table and \"{}\" of the referenced table are of incompatible types: {} and {}.",
         child_column.name,
         other.name,
-        a.sql_name(),
-        b.sql_name()
+        child_column.column_type.pg_type.sql_name(),
+        other.column_type.pg_type.sql_name()
     )))
 }
 
@@ -531,6 +505,18 @@ pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: u32)
     keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
 }
 
+/// Makes the foreign keys that rely on the unique index `index` of `parent` rely on its primary key instead.
+pub(crate) fn move_to_primary_key(pending: &mut PendingDdl, parent: &TableDescriptor, index: u32) {
+    for child in &parent.family.referrers {
+        let Some(table) = pending.catalog.by_id(*child) else { continue };
+        let mut new = next(table);
+        for key in new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id && key.index == index) {
+            key.index = PRIMARY_INDEX;
+        }
+        pending.put(Arc::new(new));
+    }
+}
+
 /// After a DDL statement, recomputes for each changed table the list of tables whose foreign keys reference it. A
 /// foreign key to a partitioned table also counts as referencing each of its current partitions.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
@@ -571,7 +557,7 @@ pub async fn check_retyped(
         for (child, key) in keys {
             let Some(parent) = catalog.by_id(key.parent) else { continue };
             for (child_column, other) in key.columns.iter().zip(&key.referenced) {
-                check_types(&key.name, (child, *child_column), (parent, *other))?;
+                check_types(catalog, &key.name, (child, *child_column), (parent, *other))?;
             }
             if key.validated {
                 validate::foreign_key(gateway, transaction, catalog, child, key).await?;

@@ -159,15 +159,19 @@ async fn add_using_index(
 
     let is_attached =
         catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == old_index.id);
-    if is_attached || !foreign_key::on_table(&pending.catalog, table, old_index.id).is_empty() {
+    if is_attached {
         return Err(SqlError::unsupported(
-            "PRIMARY KEY or a deferrable constraint USING an index that a foreign key or a partitioned index uses",
+            "PRIMARY KEY or a deferrable constraint USING an index that a partitioned index uses",
         ));
+    }
+    if deferral != Deferral::Never && !foreign_key::on_table(&pending.catalog, table, old_index.id).is_empty() {
+        return Err(SqlError::unsupported("a deferrable constraint USING an index that a foreign key uses"));
     }
 
     let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, old_index.id);
     let hints = Vec::from_iter(hints.map(str::to_owned));
     index::remove(pending, table, old_index.id);
+    foreign_key::move_to_primary_key(pending, table, old_index.id);
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
 
     let name = Some(name);

@@ -52,7 +52,7 @@ pub async fn first_orphan(
     let txn = transaction.reader(gateway, &tables).await?;
 
     let search = Box::pin(async {
-        let mut join = AntiJoin::new(&txn, catalog, child, parent, key)?;
+        let mut join = AntiJoin::new(&txn, catalog, child, parent, key, &transaction.settings.time_zone)?;
         let mut scan = FullScan::new(&txn, child, &key.columns, false);
         let mut job = ScanJob::new(gateway, child, JobKind::Validation);
         while let Some(rows) = scan.next_batch().await? {

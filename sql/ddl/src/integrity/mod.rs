@@ -342,7 +342,8 @@ impl<'a> TableCheck<'a> {
                 continue;
             }
 
-            for values in orphans(|storage_id| reader.txn(storage_id), catalog, child, parent, key, rows).await? {
+            let zone = &self.settings.time_zone;
+            for values in orphans(|storage_id| reader.txn(storage_id), catalog, child, parent, key, rows, zone).await? {
                 let detail = orphan(child, parent, key, &values).detail.clone().unwrap_or_default();
                 self.report(FaultKind::ForeignKey, Some(&key.name), detail);
             }

@@ -37,6 +37,8 @@ pub struct ConstraintState {
     pub deferred: Arc<Mutex<DeferredEvents>>,
     /// True if `session_replication_role` is `replica`, which turns off foreign keys and ordinary triggers.
     pub replica: bool,
+    /// The session's `TimeZone`, in which a foreign key compares a `timestamptz` with a `timestamp` or a `date`.
+    pub time_zone: pg::Zone,
     /// The memory pool and temporary files that hold queued events.
     pub spill: SpillSpace,
     /// The bug that a test has injected into the SQL layer, if any, to check that the simulator finds it.

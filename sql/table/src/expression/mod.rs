@@ -266,6 +266,44 @@ impl Expression {
         Self::new(analyze(&callable.catalog(), table, assignment(column), text)?, callable, Some(table), Some(column))
     }
 
+    /// Compiles the cast of a row's only value from the type `from` to the type `to`. Returns `None` if the context
+    /// allows no such cast.
+    pub(crate) fn cast(
+        catalog: &CatalogSnapshot,
+        from: ColumnType,
+        to: ColumnType,
+        context: Coercion,
+    ) -> SqlResult<Option<Self>> {
+        Self::cast_stored_as(catalog, from, to, context, to)
+    }
+
+    /// Like [`Self::cast`] with an explicit cast, which applies neither the modifier nor the domain constraints of `to`.
+    pub(crate) fn cast_to_base(catalog: &CatalogSnapshot, from: ColumnType, to: ColumnType) -> SqlResult<Option<Self>> {
+        Self::cast_stored_as(catalog, from, to.pg_type.below_domains().plain(), Coercion::Explicit, to)
+    }
+
+    /// Compiles a cast whose result has the form in which a column of the type `stored_type` holds it.
+    fn cast_stored_as(
+        catalog: &CatalogSnapshot,
+        from: ColumnType,
+        to: ColumnType,
+        context: Coercion,
+        stored_type: ColumnType,
+    ) -> SqlResult<Option<Self>> {
+        let shared = catalog.shared();
+        let session = SessionSnapshot::without_path();
+        let _current = Runtime::for_analysis(&session, &shared);
+
+        let variable = ExprKind::Var(tree::Var { relation: 0, attnum: 1, levels_up: 0 });
+        let operand = Expr::new(variable, from.pg_type.oid()).with_typmod(from.type_mod);
+        let cast = Analyzer::new(&shared, &session).coerce(operand, to.pg_type.oid(), to.type_mod, context, None)?;
+        let Some(cast) = cast else { return Ok(None) };
+
+        let table = TableDescriptor::new(0, "cast", vec![ColumnDescriptor::new(1, "operand", from)], Vec::new());
+        let result = ColumnDescriptor::new(1, "result", stored_type);
+        Self::new((Arc::clone(&shared), cast), &table.family.callable, Some(&table), Some(&result)).map(Some)
+    }
+
     /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns
     /// the original expression, so that the error is raised at evaluation instead.
     pub(crate) fn fold_constants(

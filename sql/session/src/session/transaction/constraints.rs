@@ -110,10 +110,11 @@ impl TransactionAccess<'_> {
         let locking = self.row_lock_options(sql)?;
         let catalog = self.snapshot();
         let replica = self.settings.session_roles().replica;
+        let time_zone = self.settings.format.time_zone.clone();
         let spill = self.transaction.cumulative.spill.clone();
         let plant = self.gateway.plant();
         let deferred = Arc::clone(&self.ensure_open()?.deferred);
-        Ok(ConstraintState { catalog, locking, replica, spill, plant, deferred })
+        Ok(ConstraintState { catalog, locking, replica, time_zone, spill, plant, deferred })
     }
 }
 

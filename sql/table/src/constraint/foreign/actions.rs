@@ -6,25 +6,28 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use analyzer::Coercion;
 use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table,
     access::Securable,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     foreign_key::Action,
     name::quoted,
-    types::{ColumnType, Datum, FormatSettings, PgType, values},
+    types::{ColumnType, Datum, FormatSettings},
 };
 use kv::RowLockMode;
 use pg::{Operation, catalog::Trigger};
 
 use super::{
     children::{ChildScan, ROWS_AT_ONCE},
-    convert_losslessly, encode_lookup_key, nondeterministic_collator, project_columns, removed_keys,
+    comparison::{KeyComparison, Side, equality, no_operator_error},
+    nondeterministic_collator, removed_keys,
 };
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
+    expression::Expression,
     write::{ConflictCheck, RowBatch, RunWriter, WriteOptions, target::Change},
 };
 
@@ -64,27 +67,27 @@ impl ReferentialAction<'_> {
         if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
     }
 
-    /// Returns the test that the key's column at `position` equals its parameter. As in PostgreSQL, the parent's type
-    /// decides the operator, and no operator of a user can be a better match.
-    fn comparison(self, catalog: &catalog::CatalogSnapshot, position: usize) -> String {
-        let column = quoted(&self.child.columns[self.key.columns[position]].name);
-        let number = position + 1;
-        let parent_column = catalog.by_id(self.key.parent).map(|parent| &parent.columns[self.key.referenced[position]]);
-        let base =
-            parent_column.map(|column| column.column_type.pg_type.below_domains()).filter(|base| !base.is_array());
-        let definition = base.and_then(|base| catalog.object(pg::oids::definer_of_type(base.oid())?));
+    /// Returns the test that the key's column at `position` equals its parameter. Both are cast to the types that the
+    /// foreign key's operator takes, so no operator of a user can be a better match.
+    fn equality_test(self, catalog: &catalog::CatalogSnapshot, parent: &Table, position: usize) -> SqlResult<String> {
+        let column = &self.child.columns[self.key.columns[position]];
+        let parent_type = parent.columns[self.key.referenced[position]].column_type;
+        let types = equality(catalog, column.column_type.pg_type, parent_type.pg_type)
+            .ok_or_else(|| no_operator_error(column.column_type, parent_type))?;
 
-        let (schema, name) = match definition.filter(|definition| definition.extension.is_some()) {
-            Some(definition) => (quoted(&definition.schema), quoted(&definition.name)),
-            None if base == Some(catalog::types::PgType::Bpchar) => (quoted("pg_catalog"), quoted("bpchar")),
-            None => return format!("{column} OPERATOR(pg_catalog.=) ${number}"),
-        };
-        format!("{column}::{schema}.{name} OPERATOR({schema}.=) ${number}::{schema}.{name}")
+        let left = cast_text(catalog, quoted(&column.name), column.column_type, types.referencing)?;
+        let right = cast_text(catalog, format!("${}", position + 1), parent_type, types.referenced)?;
+
+        let is_array = catalog.shared().type_of(types.common).is_some_and(|row| row.category == b'A');
+        let definition = pg::oids::definer_of_type(types.common).and_then(|id| catalog.object(id));
+        let extension_type = definition.filter(|definition| definition.extension.is_some() && !is_array);
+        let schema = quoted(extension_type.map_or("pg_catalog", |definition| definition.schema.as_str()));
+        Ok(format!("{left} OPERATOR({schema}.=) {right}"))
     }
 
     /// Returns the SQL statement that performs the referential action. Its parameters are the old parent key, followed
     /// by the new key for ON UPDATE CASCADE.
-    fn to_sql(self, catalog: &catalog::CatalogSnapshot) -> String {
+    fn to_sql(self, catalog: &catalog::CatalogSnapshot, parent: &Table) -> SqlResult<String> {
         let ReferentialAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
 
@@ -94,25 +97,64 @@ impl ReferentialAction<'_> {
         let table = format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name));
 
         let collated = |(test, at): (String, &usize)| {
-            let parent = catalog.by_id(key.parent).filter(|parent| nondeterministic_collator(parent, *at).is_some());
+            let parent = Some(parent).filter(|parent| nondeterministic_collator(parent, *at).is_some());
             let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
             match id.and_then(|id| catalog.object(id)) {
                 Some(collation) => format!("{test} COLLATE {}.{}", quoted(&collation.schema), quoted(&collation.name)),
                 None => test,
             }
         };
-        let tests = (0..key.columns.len()).map(|position| self.comparison(catalog, position));
-        let children = Vec::from_iter(tests.zip(&key.referenced).map(collated)).join(" AND ");
+        let tests = (0..key.columns.len()).map(|position| self.equality_test(catalog, parent, position));
+        let tests = tests.collect::<SqlResult<Vec<_>>>()?;
+        let children = Vec::from_iter(tests.into_iter().zip(&key.referenced).map(collated)).join(" AND ");
 
         let assignments = match action {
-            _ if self.deletes() => return format!("DELETE FROM {table} WHERE {children}"),
+            _ if self.deletes() => return Ok(format!("DELETE FROM {table} WHERE {children}")),
             Action::Cascade => Vec::from_iter(
                 key.columns.iter().zip(1 + key.columns.len()..).map(|(at, number)| format!("{} = ${number}", name(at))),
             ),
             Action::SetDefault => all("DEFAULT"),
             _ => all("NULL"),
         };
-        format!("UPDATE {table} SET {} WHERE {children}", assignments.join(", "))
+        Ok(format!("UPDATE {table} SET {} WHERE {children}", assignments.join(", ")))
+    }
+}
+
+/// Returns the SQL that casts `operand` of the type `from` to the type with the oid `to`.
+fn cast_text(catalog: &catalog::CatalogSnapshot, operand: String, from: ColumnType, to: u32) -> SqlResult<String> {
+    if from.pg_type.oid() == to {
+        return Ok(operand);
+    }
+
+    let shared = catalog.shared();
+    let row = shared.type_of(to).ok_or_else(|| SqlError::internal(format!("type {to} does not exist")))?;
+    let schema = shared.schema(row.namespace).ok_or_else(|| SqlError::internal(format!("type {to} has no schema")))?;
+    Ok(format!("{operand}::{}.{}", quoted(&schema.name), quoted(&row.name)))
+}
+
+/// The values that ON UPDATE CASCADE gives the children of updated keys.
+struct NewKeys<'e> {
+    comparison: KeyComparison,
+    /// The new values of the referenced columns, by the lookup key of the old ones.
+    by_old_key: BTreeMap<Bytes, &'e [Datum]>,
+    /// For each column of the foreign key, the assignment cast from the referenced column if their types differ.
+    casts: Vec<Option<Expression>>,
+}
+
+impl NewKeys<'_> {
+    /// Sets the columns of `key` in a child's row to the new values of its parent.
+    fn assign(&self, key: &ForeignKeyDescriptor, row: &mut [Datum], settings: &FormatSettings) -> SqlResult<()> {
+        let old_key = self.comparison.row_lookup_key(row, &key.columns)?;
+        let new = old_key.and_then(|old_key| self.by_old_key.get(&old_key));
+        let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
+
+        for ((at, value), cast) in key.columns.iter().zip(*new).zip(&self.casts) {
+            row[*at] = match cast {
+                Some(cast) => cast.eval(std::slice::from_ref(value), settings)?,
+                None => value.clone(),
+            };
+        }
+        Ok(())
     }
 }
 
@@ -223,7 +265,7 @@ impl ConstraintEnforcer<'_> {
         }
 
         let parent = self.parent(action.key)?;
-        let text = Arc::<str>::from(action.to_sql(&self.state.catalog));
+        let text = Arc::<str>::from(action.to_sql(&self.state.catalog, parent)?);
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
         let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
         for (old, new) in removed_keys(events) {
@@ -262,7 +304,8 @@ impl ConstraintEnforcer<'_> {
         }
         let options = WriteOptions { conflict_check, settings, plant: self.state.plant };
 
-        let new_keys = self.new_keys(action, events)?;
+        let cascades_update = action.action == Action::Cascade && !action.on_delete;
+        let new_keys = if cascades_update { Some(self.new_keys(action, events)?) } else { None };
         let mut row_count = if txn.has_spilled() { events.len() } else { 0 };
         loop {
             let is_large = txn.has_spilled() && row_count >= txn.client().min_run_keys();
@@ -286,7 +329,11 @@ impl ConstraintEnforcer<'_> {
             }
 
             for change in &mut changes {
-                self.assign_key_columns(action, change, &new_keys, settings)?;
+                change.old.clone_from(&change.row);
+                match &new_keys {
+                    Some(new_keys) => new_keys.assign(key, &mut change.row, settings)?,
+                    None => key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null),
+                }
             }
             for at in target.update(&txn, &changes, options).await? {
                 self.queue_row(queue, child, RowChange::Update(&changes[at].old, &changes[at].row))?;
@@ -355,52 +402,42 @@ impl ConstraintEnforcer<'_> {
         }
     }
 
-    /// For ON UPDATE CASCADE, maps each old key (encoded by [`encode_lookup_key`]) to the referenced row's new values.
-    fn new_keys<'e>(
-        &self,
-        action: ReferentialAction<'_>,
-        events: &'e [Event],
-    ) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
-        let encodings = self.child_encodings(action.child, action.key)?;
-        let mut new_keys = BTreeMap::new();
-        for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
-            if let Some(old) = self.to_child_types(action.child, action.key, old)? {
-                new_keys.entry(encode_lookup_key(&old, &encodings)).or_insert(new);
-            }
-        }
-        Ok(new_keys)
-    }
-
-    fn assign_key_columns(
-        &self,
-        action: ReferentialAction<'_>,
-        change: &mut Change,
-        new_keys: &BTreeMap<Bytes, &[Datum]>,
-        settings: &FormatSettings,
-    ) -> SqlResult<()> {
+    /// Prepares ON UPDATE CASCADE. Fails with 42804 if a referenced column cannot be assigned to its referencing one.
+    fn new_keys<'e>(&self, action: ReferentialAction<'_>, events: &'e [Event]) -> SqlResult<NewKeys<'e>> {
         let ReferentialAction { child, key, .. } = action;
-        change.old.clone_from(&change.row);
-        if action.action == Action::SetNull {
-            for at in key.set_by(action.on_delete) {
-                change.row[at] = Datum::Null;
+        let comparison = self.comparison(child, key)?;
+        let mut by_old_key = BTreeMap::new();
+        for (old, new) in removed_keys(events) {
+            if let Some(old_key) = comparison.lookup_key(Side::Parent, old)? {
+                by_old_key.entry(old_key).or_insert(new);
             }
-            return Ok(());
         }
-
-        let old_key =
-            encode_lookup_key(&project_columns(&change.old, &key.columns), &self.child_encodings(child, key)?);
-        let new = new_keys.get(&old_key).ok_or_else(|| SqlError::internal("a child of no key was found"))?;
 
         let parent = self.parent(key)?;
-        for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
-            let from = parent.columns[*referenced].column_type;
-            let to = child.columns[*at].column_type;
-            change.row[*at] = match from.pg_type {
-                // A `character` column without a length keeps the parent's trailing blanks.
-                PgType::Bpchar if to == PgType::Bpchar.plain() => values::datum(values::value(value, from)?, to)?,
-                _ => convert_losslessly(value, from.pg_type, to, settings)?,
-            };
-        }
-        Ok(())
+        let columns = key.columns.iter().zip(&key.referenced);
+        let casts = columns.map(|(at, referenced)| {
+            assignment_cast(&self.state.catalog, parent.columns[*referenced].column_type, &child.columns[*at])
+        });
+        Ok(NewKeys { comparison, by_old_key, casts: casts.collect::<SqlResult<_>>()? })
     }
+}
+
+/// Compiles the assignment of a value of the type `from` to `column`. Returns `None` if that is the column's type.
+fn assignment_cast(
+    catalog: &catalog::CatalogSnapshot,
+    from: ColumnType,
+    column: &catalog::ColumnDescriptor,
+) -> SqlResult<Option<Expression>> {
+    if from == column.column_type {
+        return Ok(None);
+    }
+    if let Some(cast) = Expression::cast(catalog, from, column.column_type, Coercion::Assignment)? {
+        return Ok(Some(cast));
+    }
+
+    let to = column.column_type.pg_type.sql_name();
+    let from = from.pg_type.sql_name();
+    let message = format!("column \"{}\" is of type {to} but expression is of type {from}", column.name);
+    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+        .with_hint("You will need to rewrite or cast the expression."))
 }

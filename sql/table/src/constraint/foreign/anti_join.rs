@@ -66,6 +66,7 @@ pub struct AntiJoin<'a> {
     child: &'a Table,
     parent: &'a Table,
     key: &'a ForeignKeyDescriptor,
+    zone: &'a pg::Zone,
     /// The unfinished scans of the parent or its partitions, each with the positions of the referenced columns.
     parent_scans: Vec<(FullScan, Vec<usize>)>,
     parent_rows: usize,
@@ -75,13 +76,14 @@ pub struct AntiJoin<'a> {
 }
 
 impl<'a> AntiJoin<'a> {
-    /// Prepares to check rows of `child` against the parent rows that `txn` sees.
+    /// Prepares to check rows of `child` against the parent rows that `txn` sees, in the session's time `zone`.
     pub fn new(
         txn: &'a Txn,
         catalog: &'a CatalogSnapshot,
         child: &'a Table,
         parent: &'a Table,
         key: &'a ForeignKeyDescriptor,
+        zone: &'a pg::Zone,
     ) -> SqlResult<Self> {
         let mut parent_scans = Vec::new();
         for (holder, within) in catalog.holders(key)?.into_iter().rev() {
@@ -101,6 +103,7 @@ impl<'a> AntiJoin<'a> {
             child,
             parent,
             key,
+            zone,
             parent_scans,
             parent_rows: 0,
             child_rows: 0,
@@ -135,7 +138,7 @@ impl<'a> AntiJoin<'a> {
         })?;
 
         let txn = self.txn;
-        Ok(orphans(|_| txn, self.catalog, self.child, self.parent, key, &lookups).await?.into_iter().next())
+        Ok(orphans(|_| txn, self.catalog, self.child, self.parent, key, &lookups, self.zone).await?.into_iter().next())
     }
 
     async fn scan_parents(&mut self) -> SqlResult<()> {

@@ -1,6 +1,6 @@
 //! Foreign key checks: a written child has a parent, and a removed key has no children.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
@@ -10,7 +10,12 @@ use catalog::{
     types::Datum,
 };
 
-use super::{encode_lookup_key, encodings_of, needs_parent, parent_values, project_columns, removed_keys};
+use super::{
+    comparison::{KeyComparison, Side},
+    encode_lookup_key, encodings_of, needs_parent,
+    parents::ParentKeys,
+    project_columns, removed_keys,
+};
 use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -28,30 +33,20 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         parent.check_collator_versions()?;
-        let encodings = encodings_of(parent, &key.referenced);
 
-        // Look up equal foreign key values only once: `searched` holds the distinct ones. Each entry of `rows` has the
-        // position of its values in `searched`, or `None` if no parent row can have them.
-        let mut searched = Vec::new();
-        let mut positions = BTreeMap::new();
         let mut rows = Vec::with_capacity(events.len());
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
                 && needs_parent(key, values)
             {
-                let position = parent_values(child, parent, key, values)?.map(|values| {
-                    *positions.entry(encode_lookup_key(&values, &encodings)).or_insert_with(|| {
-                        searched.push(values);
-                        searched.len() - 1
-                    })
-                });
-                rows.push((position, (row_key, values)));
+                rows.push((row_key, values));
             }
         }
 
-        let missing = self.find_missing_parents(key, &searched).await?;
-        let failed =
-            Vec::from_iter(rows.into_iter().filter(|(at, _)| at.is_none_or(|at| missing[at])).map(|(_, row)| row));
+        let children = rows.iter().map(|(_, values)| values.as_slice());
+        let parent_keys = ParentKeys::new(&self.comparison(child, key)?, parent, key, children)?;
+        let missing = self.find_missing_parents(key, &parent_keys.keys).await?;
+        let failed = parent_keys.orphans(rows, &missing);
         if failed.is_empty() {
             return Ok(());
         }
@@ -88,13 +83,13 @@ impl ConstraintEnforcer<'_> {
                 // key, so it is normally searched for below. It cannot have moved if the table has no primary key. With
                 // a NOT VALID constraint, the search could find an older orphaned row instead.
                 Some(_) if !key.validated || child.primary_key.is_none() => {}
-                _ => vanished.push(values.clone()),
+                _ => vanished.push(values.as_slice()),
             }
         }
 
         // These rows are no longer under their old keys. An update may have changed their primary keys, so search for
         // them by their foreign key values.
-        let mut children = self.scan_children(child, key, &vanished)?;
+        let mut children = self.scan_children(child, key, KeyComparison::within(child, &key.columns), &vanished)?;
         while let Some(batch) = children.next().await? {
             if let Some(first) = batch.first() {
                 return Ok(Some(project_columns(&first.row, &key.columns)));
@@ -134,19 +129,32 @@ impl ConstraintEnforcer<'_> {
             }
         }
 
-        let removed = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
-        let child_keys = removed
-            .filter_map(|(old, _)| self.to_child_types(child, key, old).transpose())
-            .collect::<SqlResult<Vec<_>>>()?;
-        let Some(row) = self.scan_children(child, key, &child_keys)?.any(&self.state.locking).await? else {
-            return Ok(());
-        };
+        let removed =
+            Vec::from_iter(old.iter().zip(is_back).filter(|(_, is_back)| !is_back).map(|(old, _)| old.as_slice()));
+        let children = self.scan_children(child, key, self.comparison(child, key)?, &removed)?;
+        let Some(row) = children.any(&self.state.locking).await? else { return Ok(()) };
 
-        let values = parent_values(child, self.parent(key)?, key, &project_columns(&row, &key.columns))?;
+        let values = referenced_key(&self.comparison(child, key)?, &row, key, &removed)?;
         let (child, key) = catalog.declared_key(child, key);
         let error = if restricts { restricted } else { referenced };
-        Err(error(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
+        Err(error(child, parent, &catalog.constraint_within(key, parent)?, values))
     }
+}
+
+/// Returns the first of the `parent_keys` that a child's row references.
+fn referenced_key<'k>(
+    comparison: &KeyComparison,
+    row: &[Datum],
+    key: &ForeignKeyDescriptor,
+    parent_keys: &[&'k [Datum]],
+) -> SqlResult<&'k [Datum]> {
+    let lookup_key = comparison.row_lookup_key(row, &key.columns)?;
+    for values in parent_keys {
+        if comparison.lookup_key(Side::Parent, *values)? == lookup_key {
+            return Ok(*values);
+        }
+    }
+    Err(SqlError::internal("a child of no key was found"))
 }
 
 fn violation(sqlstate: SqlState, message: String, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlError {

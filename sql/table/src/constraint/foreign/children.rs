@@ -15,7 +15,9 @@ use kv::{OnLocked, RowLockMode, SpanOptions, Txn};
 use proto::KeyRange;
 
 use super::{
-    encode_lookup_key, nondeterministic_collator, parents::parent_changed_error, project_columns, removed_keys,
+    comparison::{KeyComparison, Side},
+    parents::parent_changed_error,
+    removed_keys,
 };
 use crate::{
     codec::KeyForm,
@@ -71,8 +73,8 @@ pub(super) struct ChildScan<'a> {
     /// A further condition for a row to count as a child.
     pub filter: Option<&'a RowFilter<'a>>,
     key: &'a ForeignKeyDescriptor,
-    encodings: Vec<crate::codec::key::KeyColumn>,
-    /// The referenced keys to search for, encoded by [`encode_lookup_key`].
+    comparison: KeyComparison,
+    /// The referenced keys to search for, encoded by [`KeyComparison::lookup_key`].
     lookup_keys: HashSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
@@ -116,9 +118,9 @@ impl ChildScan<'_> {
     fn decode_if_child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
         let Some(value) = value else { return Ok(None) };
         let row = self.target.codec.decode(&old_key, &value)?;
-        let is_child =
-            self.lookup_keys.contains(&encode_lookup_key(&project_columns(&row, &self.key.columns), &self.encodings))
-                && self.filter.map_or(Ok(true), |filter| filter(&row))?;
+        let lookup_key = self.comparison.row_lookup_key(&row, &self.key.columns)?;
+        let is_child = lookup_key.is_some_and(|lookup_key| self.lookup_keys.contains(&lookup_key))
+            && self.filter.map_or(Ok(true), |filter| filter(&row))?;
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 
@@ -198,32 +200,30 @@ impl ConstraintEnforcer<'_> {
         key: &'k ForeignKeyDescriptor,
         events: &[Event],
     ) -> SqlResult<ChildScan<'k>> {
-        let child_keys = removed_keys(events).filter_map(|(old, _)| self.to_child_types(child, key, old).transpose());
-        self.scan_children(child, key, &child_keys.collect::<SqlResult<Vec<_>>>()?)
+        let parent_keys = Vec::from_iter(removed_keys(events).map(|(old, _)| old));
+        self.scan_children(child, key, self.comparison(child, key)?, &parent_keys)
     }
 
-    /// Starts a scan for the rows of `child` that have one of the `child_keys` values in the columns of `key`.
+    /// Starts a scan for the rows of `child` whose values in the columns of `key` equal one of the `parent_keys`.
     pub(super) fn scan_children<'k>(
         &self,
         child: &Table,
         key: &'k ForeignKeyDescriptor,
-        child_keys: &[Vec<Datum>],
+        comparison: KeyComparison,
+        parent_keys: &[&[Datum]],
     ) -> SqlResult<ChildScan<'k>> {
         child.check_collator_versions()?;
         let target = Target::of(child);
         let view = self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement();
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
 
-        // An index cannot find the texts that are equal only under the parent's collation.
-        let encodings = self.child_encodings(child, key)?;
-        let columns = key
-            .columns
-            .iter()
-            .zip(&encodings)
-            .filter(|(at, encoding)| encoding.collator == nondeterministic_collator(child, **at));
-        let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
+        let searchable_places = (0..key.columns.len()).filter(|place| comparison.is_searchable(*place));
+        let searchable = Vec::from_iter(searchable_places.map(|place| key.columns[place]));
         let (index, leading) = best_index(&target, &readable, key, &searchable, self.state.catalog.by_id(key.parent));
-        let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
+        let place_of = |at: &usize| {
+            (0..key.columns.len()).find(|place| key.columns[*place] == *at && comparison.is_searchable(*place))
+        };
+        let places = Vec::from_iter(leading.iter().filter_map(place_of));
 
         let primary = KeyForm::primary(child);
         let prefix_of = |values: Vec<Datum>| match index {
@@ -231,10 +231,17 @@ impl ConstraintEnforcer<'_> {
             None => primary.key_of(&values),
         };
 
+        let mut lookup_keys = HashSet::new();
+        let mut prefixes = Vec::new();
+        for values in parent_keys {
+            lookup_keys.extend(comparison.lookup_key(Side::Parent, *values)?);
+            prefixes.extend(comparison.child_prefixes(values, &places)?);
+        }
+
         let mut starts = BTreeSet::new();
         let mut spans = VecDeque::<KeyRange>::new();
-        for values in child_keys {
-            match prefix_of(project_columns(values, &places)) {
+        for values in prefixes {
+            match prefix_of(values) {
                 // The spans of consecutive integers touch, and are read as one.
                 Ok(start) if starts.insert(start.clone()) => match spans.back_mut().filter(|last| last.end == start) {
                     Some(last) => last.end = prefix_end(&start),
@@ -247,8 +254,8 @@ impl ConstraintEnforcer<'_> {
         }
 
         Ok(ChildScan {
-            lookup_keys: child_keys.iter().map(|values| encode_lookup_key(values, &encodings)).collect(),
-            is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
+            lookup_keys,
+            is_exact: comparison.is_index_exact() && (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
             filter: None,
             pairs: VecDeque::new(),
@@ -256,7 +263,7 @@ impl ConstraintEnforcer<'_> {
             target,
             view,
             key,
-            encodings,
+            comparison,
             index,
             spans,
         })

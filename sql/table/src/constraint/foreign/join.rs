@@ -22,7 +22,7 @@ use catalog::{
     types::Datum,
 };
 
-use super::{anti_join::ValueSet, needs_parent, orphan, parent_values};
+use super::{anti_join::ValueSet, needs_parent, orphan, parents::ParentKeys};
 use crate::{
     constraint::{
         ConstraintEnforcer,
@@ -179,27 +179,21 @@ impl ConstraintEnforcer<'_> {
         let parent = self.parent(key)?;
         parent.check_collator_versions()?;
 
-        let mut searched = Vec::new();
-        let mut places = Vec::new();
-        for (_, values) in &batch {
-            let converted = parent_values(child, parent, key, values)?;
-            places.push(converted.is_some().then_some(searched.len()));
-            searched.extend(converted);
-        }
+        let children = batch.iter().map(|(_, values)| values.as_slice());
+        let parent_keys = ParentKeys::new(&self.comparison(child, key)?, parent, key, children)?;
 
-        let mut missing = vec![true; searched.len()];
+        let mut missing = vec![true; parent_keys.keys.len()];
         if self.reader.is_unpublished(child.storage_id) && !self.state.locking.isolation.keeps_snapshot() {
             for (holder, key) in self.state.catalog.holders(key)? {
-                let present = self.find_present_parents(holder, &key, &searched).await?;
+                let present = self.find_present_parents(holder, &key, &parent_keys.keys).await?;
                 for (is_missing, is_present) in missing.iter_mut().zip(present) {
                     *is_missing &= !is_present;
                 }
             }
         } else {
-            missing = self.find_missing_parents(key, &searched).await?;
+            missing = self.find_missing_parents(key, &parent_keys.keys).await?;
         }
 
-        let orphans = batch.into_iter().zip(places).filter(|(_, place)| place.is_none_or(|place| missing[place]));
-        Ok(orphans.map(|(row, _)| row).min_by_key(|(position, _)| *position))
+        Ok(parent_keys.orphans(batch, &missing).into_iter().min_by_key(|(position, _)| *position))
     }
 }

@@ -12,12 +12,13 @@
 //! A partitioned parent is searched in all its partitions concurrently, and the row is locked where it is found.
 //!
 //! Children are found through an index or primary key that starts with the constraint's columns. Without one, the whole
-//! table is read, as in PostgreSQL.
+//! table is read, as in PostgreSQL. The two sides may differ in their types, which only `comparison` deals with.
 
 mod actions;
 mod anti_join;
 mod checks;
 mod children;
+mod comparison;
 mod join;
 mod order;
 mod parents;
@@ -28,19 +29,18 @@ pub use anti_join::AntiJoin;
 use bytes::{Bytes, BytesMut};
 use catalog::{
     ForeignKeyDescriptor, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     foreign_key::{Action, Deferral},
-    types::{ColumnType, Datum, FormatSettings, PgType, text},
+    types::Datum,
 };
 pub use checks::{orphan, referenced};
+pub use comparison::are_comparable;
 pub(super) use join::ParentJoin;
 pub use parents::{ParentLookup, orphans};
 
+use self::comparison::KeyComparison;
 use super::{ConstraintEnforcer, Event, EventKind, RowChange};
-use crate::{
-    codec::{index::is_identical, key},
-    expression::DEFAULT_SETTINGS,
-};
+use crate::codec::{index::is_identical, key};
 
 impl ConstraintEnforcer<'_> {
     /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped, or the
@@ -54,26 +54,8 @@ impl ConstraintEnforcer<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
-    /// Returns the encodings under which [`encode_lookup_key`] finds the children of a parent. As in PostgreSQL 15, texts are
-    /// compared under the parent's collation if that is nondeterministic, and otherwise under the child's.
-    fn child_encodings(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Vec<key::KeyColumn>> {
-        let parent = self.parent(key)?;
-        let mut encodings = encodings_of(child, &key.columns);
-        for (encoding, at) in encodings.iter_mut().zip(&key.referenced) {
-            encoding.collator = nondeterministic_collator(parent, *at).or(encoding.collator);
-        }
-        Ok(encodings)
-    }
-
-    /// Converts a parent's key values to the types of the child's foreign key columns. Returns `None` if a value does
-    /// not fit its new type, so that no child row can match.
-    fn to_child_types(
-        &self,
-        child: &Table,
-        key: &ForeignKeyDescriptor,
-        values: &[Datum],
-    ) -> SqlResult<Option<Vec<Datum>>> {
-        convert_values(values, &types_of(self.parent(key)?, &key.referenced), &types_of(child, &key.columns))
+    fn comparison(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<KeyComparison> {
+        KeyComparison::new(&self.state.catalog, child, key, &self.state.time_zone)
     }
 }
 
@@ -98,20 +80,6 @@ fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item =
 /// Returns a row's values in the foreign key's columns, or `None` if the row needs no parent.
 pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Datum>> {
     Some(project_columns(row, &key.columns)).filter(|values| needs_parent(key, values))
-}
-
-/// Converts a child's foreign key values to the types of the parent's columns. Returns `None` if a value is NULL or
-/// does not fit its new type, so that no parent row can match.
-pub fn parent_values(
-    child: &Table,
-    parent: &Table,
-    key: &ForeignKeyDescriptor,
-    values: &[Datum],
-) -> SqlResult<Option<Vec<Datum>>> {
-    if values.iter().any(Datum::is_null) {
-        return Ok(None);
-    }
-    convert_values(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
 /// If `change` deletes or updates a key of `table` that the foreign key `key` references, returns the event that checks
@@ -161,14 +129,10 @@ pub(super) fn project_columns(row: &[Datum], positions: &[usize]) -> Vec<Datum> 
     positions.iter().map(|at| row[*at].clone()).collect()
 }
 
-fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
-    positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect()
-}
-
 /// Returns the encodings that [`encode_lookup_key`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
-        let key_type = table.columns[*at].column_type.pg_type.plain().key_type();
+        let key_type = table.columns[*at].column_type.key_type();
         key::KeyColumn {
             nullable: true,
             collator: nondeterministic_collator(table, *at),
@@ -183,66 +147,11 @@ fn nondeterministic_collator(table: &Table, at: usize) -> Option<pg::collation::
     table.columns[at].collator.filter(|collator| !collator.is_deterministic())
 }
 
-/// Encodes values as a lookup key: equal values get equal bytes.
+/// Encodes values of the columns of one table as a lookup key: equal values get equal bytes.
 fn encode_lookup_key(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
     let mut name = BytesMut::new();
     for (value, encoding) in values.iter().zip(encodings) {
         key::encode(value, *encoding, &mut name);
     }
     name.freeze()
-}
-
-/// Converts `values` from the types `from` to the types `to`. Returns `None` if a value cannot be represented exactly,
-/// such as 1.5 as an integer.
-fn convert_values(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
-    let convert = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        // The type `character` ignores trailing blanks. Converted to it, the text `'a '` would wrongly match `'a'`, so
-        // treat such a text as not convertible.
-        let is_padded =
-            || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
-        match convert_losslessly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
-            Ok(_) if is_padded() => Ok(None),
-            Ok(new) if is_lossy(value, &new, *from, *to) => Ok(None),
-            Ok(value) => Ok(Some(value)),
-            Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
-            Err(error) => Err(error),
-        }
-    };
-    values.iter().zip(from.iter().zip(to)).map(convert).collect()
-}
-
-/// Returns whether converting `value` to `new` has lost a part of it: a time of day, digits of a float, or the end of a
-/// long name.
-fn is_lossy(value: &Datum, new: &Datum, from: PgType, to: PgType) -> bool {
-    from != to
-        && matches!(to.below_domains(), PgType::Date | PgType::Float4 | PgType::Name)
-        && !convert_losslessly(new, to, from.below_domains().plain(), &DEFAULT_SETTINGS)
-            .is_ok_and(|back| back == *value)
-}
-
-/// Converts a value to the column type `to`. Unlike a cast, it fails rather than round 1.5 to an integer, because it
-/// converts through the value's text form.
-fn convert_losslessly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
-    if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
-        return to.fit(value.clone());
-    }
-
-    // The shortest text of a float is not its exact value, so another float type would read a different number.
-    let float = match (value, to.pg_type.below_domains()) {
-        (Datum::Float4(number), PgType::Float8) => Some(Datum::Float8(f64::from(*number))),
-        (Datum::Float8(number), PgType::Float4) => Some(Datum::Float4(*number as f32)),
-        _ => None,
-    };
-    if let Some(float) = float {
-        return convert_losslessly(&float, to.pg_type.below_domains(), to, settings);
-    }
-
-    let out_of_range =
-        |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));
-    match (value.as_i64().filter(|_| from.is_integer()), to.pg_type) {
-        (Some(number), PgType::Int2) => number.try_into().map(Datum::Int2).map_err(out_of_range),
-        (Some(number), PgType::Int4) => number.try_into().map(Datum::Int4).map_err(out_of_range),
-        (Some(number), PgType::Int8) => Ok(Datum::Int8(number)),
-        _ => text::parse(&text::without_padding(value, from).into(), to, settings),
-    }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{ForeignKeyDescriptor, Table, error::SqlResult, foreign_key::Action};
 
-use super::{encode_lookup_key, project_columns};
+use super::comparison::{KeyComparison, Side};
 use crate::constraint::{
     ConstraintEnforcer, Event, EventKind,
     queue::{are_alike, group_events, is_action},
@@ -164,8 +164,10 @@ impl ConstraintEnforcer<'_> {
         let mut children = self.scan_children_of_removed(child, key, &checks.events)?;
         while let Some(rows) = children.next().await? {
             for row in rows.iter().map(|change| &change.row) {
-                let removal = removal_positions.iter().filter_map(|positions| positions.position_of(row)).min();
-                if removal.zip(check_positions.position_of(row)).is_some_and(|(removal, check)| check < removal) {
+                let Some(check) = check_positions.position_of(row)? else { continue };
+                let removals = removal_positions.iter().map(|positions| positions.position_of(row));
+                let first_removal = removals.collect::<SqlResult<Vec<_>>>()?.into_iter().flatten().min();
+                if first_removal.is_some_and(|removal| check < removal) {
                     return Ok(true);
                 }
             }
@@ -179,27 +181,28 @@ impl ConstraintEnforcer<'_> {
         key: &'k ForeignKeyDescriptor,
         group: &EventGroup,
     ) -> SqlResult<KeyPositions<'k>> {
-        let encodings = self.child_encodings(child, key)?;
+        let comparison = self.comparison(child, key)?;
         let mut positions = BTreeMap::new();
         for ((old, _), position) in super::removed_keys(&group.events).zip(&group.positions) {
-            if let Some(old) = self.to_child_types(child, key, old)? {
-                positions.entry(encode_lookup_key(&old, &encodings)).or_insert(*position);
+            if let Some(lookup_key) = comparison.lookup_key(Side::Parent, old)? {
+                positions.entry(lookup_key).or_insert(*position);
             }
         }
-        Ok(KeyPositions { key, encodings, positions })
+        Ok(KeyPositions { key, comparison, positions })
     }
 }
 
 /// For each key that a group of events removes, the position in the batch of the first such event.
 struct KeyPositions<'a> {
     key: &'a ForeignKeyDescriptor,
-    encodings: Vec<crate::codec::key::KeyColumn>,
+    comparison: KeyComparison,
     positions: BTreeMap<Bytes, usize>,
 }
 
 impl KeyPositions<'_> {
     /// Returns the position of the first event that concerns this referencing row.
-    fn position_of(&self, row: &[catalog::types::Datum]) -> Option<usize> {
-        self.positions.get(&encode_lookup_key(&project_columns(row, &self.key.columns), &self.encodings)).copied()
+    fn position_of(&self, row: &[catalog::types::Datum]) -> SqlResult<Option<usize>> {
+        let lookup_key = self.comparison.row_lookup_key(row, &self.key.columns)?;
+        Ok(lookup_key.and_then(|lookup_key| self.positions.get(&lookup_key).copied()))
     }
 }

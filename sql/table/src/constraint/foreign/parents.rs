@@ -1,5 +1,7 @@
 //! Checks that the rows which a foreign key references exist, and locks them so that their keys cannot change.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -10,8 +12,12 @@ use catalog::{
 };
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
+use smallvec::SmallVec;
 
-use super::{child_values, encode_lookup_key, encodings_of, nondeterministic_collator, parent_values, project_columns};
+use super::{
+    child_values, comparison::KeyComparison, encode_lookup_key, encodings_of, nondeterministic_collator,
+    project_columns,
+};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -20,6 +26,47 @@ use crate::{
         locking::{MAX_ROUNDS, moved_away, restless},
     },
 };
+
+/// The keys under which the parents of some children can be stored.
+pub(super) struct ParentKeys {
+    /// The distinct keys, as values of the referenced columns.
+    pub keys: Vec<Vec<Datum>>,
+    /// For each child, the positions in `keys` of those that equal its values.
+    places: Vec<SmallVec<[usize; 1]>>,
+}
+
+impl ParentKeys {
+    /// Collects the keys for `children`, which are values of the foreign key's columns.
+    pub fn new<'v>(
+        comparison: &KeyComparison,
+        parent: &Table,
+        key: &ForeignKeyDescriptor,
+        children: impl Iterator<Item = &'v [Datum]>,
+    ) -> SqlResult<Self> {
+        let encodings = encodings_of(parent, &key.referenced);
+        let mut keys = Vec::new();
+        let mut places = Vec::new();
+        let mut places_by_key = BTreeMap::new();
+        for child_values in children {
+            let mut child_places = SmallVec::new();
+            for values in comparison.parent_keys(child_values)? {
+                let place = *places_by_key.entry(encode_lookup_key(&values, &encodings)).or_insert(keys.len());
+                if place == keys.len() {
+                    keys.push(values);
+                }
+                child_places.push(place);
+            }
+            places.push(child_places);
+        }
+        Ok(ParentKeys { keys, places })
+    }
+
+    /// Returns those of `children`, given in the order of [`Self::new`], whose keys are all `missing`.
+    pub fn orphans<T>(&self, children: Vec<T>, missing: &[bool]) -> Vec<T> {
+        let orphans = children.into_iter().zip(&self.places).filter(|(_, places)| places.iter().all(|at| missing[*at]));
+        orphans.map(|(child, _)| child).collect()
+    }
+}
 
 /// Looks up the parent rows of one foreign key.
 pub struct ParentLookup {
@@ -83,7 +130,8 @@ async fn has_parents(
 }
 
 /// Returns the foreign key values of those `rows` of `child` that have no parent row. Takes no locks. `txn` is a
-/// callback that returns the transaction through which to read the table with a given storage id.
+/// callback that returns the transaction through which to read the table with a given storage id. `zone` is the
+/// session's time zone.
 pub async fn orphans<'t>(
     txn: impl Fn(u32) -> &'t Txn,
     catalog: &CatalogSnapshot,
@@ -91,18 +139,22 @@ pub async fn orphans<'t>(
     parent: &Table,
     key: &ForeignKeyDescriptor,
     rows: &[Vec<Datum>],
+    zone: &pg::Zone,
 ) -> SqlResult<Vec<Vec<Datum>>> {
-    let mut candidates = Vec::new();
-    for values in rows.iter().filter_map(|row| child_values(key, row)) {
-        candidates.push((parent_values(child, parent, key, &values)?, values));
-    }
+    let children = Vec::from_iter(rows.iter().filter_map(|row| child_values(key, row)));
+    let comparison = KeyComparison::new(catalog, child, key, zone)?;
+    let parent_keys = ParentKeys::new(&comparison, parent, key, children.iter().map(Vec::as_slice))?;
 
+    let mut missing = vec![true; parent_keys.keys.len()];
     for (holder, key) in catalog.holders(key)? {
-        let parent_keys = Vec::from_iter(candidates.iter().filter_map(|(parent_key, _)| parent_key.clone()));
-        let mut presence = has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
-        candidates.retain(|(parent_key, _)| parent_key.is_none() || presence.next() != Some(true));
+        let places = Vec::from_iter((0..missing.len()).filter(|place| missing[*place]));
+        let keys = Vec::from_iter(places.iter().map(|place| parent_keys.keys[*place].clone()));
+        let presence = has_parents(txn(holder.storage_id), holder, &key, &keys).await?;
+        for (place, is_present) in places.into_iter().zip(presence) {
+            missing[place] = !is_present;
+        }
     }
-    Ok(candidates.into_iter().map(|(_, values)| values).collect())
+    Ok(parent_keys.orphans(children, &missing))
 }
 
 impl ConstraintEnforcer<'_> {
@@ -228,15 +280,15 @@ impl ConstraintEnforcer<'_> {
     }
 
     /// Returns the key of the row that these values of a foreign key reference, if it needs a lock and no index or
-    /// partition has to be searched for it.
+    /// partition has to be searched for it. The error of a cast is left to the check of the foreign key.
     fn parent_row_key(&self, child: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Option<Bytes>> {
         if let Some(parent) = self.state.catalog.by_id(key.parent)
             && key.index == PRIMARY_INDEX
             && parent.family.partitioned_by.is_none()
             && !self.reader.is_unpublished(parent.storage_id)
-            && let Some(values) = parent_values(child, parent, key, values)?
+            && let Ok([parent_key]) = self.comparison(child, key)?.parent_keys(values).as_deref()
         {
-            return ParentLookup::new(parent, key)?.key_of(&values);
+            return ParentLookup::new(parent, key)?.key_of(parent_key);
         }
         Ok(None)
     }

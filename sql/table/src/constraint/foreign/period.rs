@@ -17,7 +17,7 @@ use catalog::{
 use kv::{OnLocked, RowLockMode, RowStatus, Txn};
 use pg::exclusion::Period;
 
-use super::{encode_lookup_key, parents::parent_changed_error, project_columns, referenced};
+use super::{comparison::Side, parents::parent_changed_error, referenced};
 use crate::{
     codec::index::is_identical,
     constraint::{
@@ -46,7 +46,7 @@ impl Coverage {
     }
 }
 
-/// For the other columns of removed keys, encoded by [`encode_lookup_key`]: each gap, with the key that has left it.
+/// For the other columns of removed keys, as a lookup key: each gap, with the key that has left it.
 type Gaps<'a> = BTreeMap<Bytes, Vec<(Period, &'a [Datum])>>;
 
 fn period_of(value: &Datum, column: &ColumnDescriptor) -> SqlResult<Period> {
@@ -169,22 +169,22 @@ impl ConstraintEnforcer<'_> {
         let columns = key.columns[..last].to_vec();
         let referenced_columns = key.referenced[..last].to_vec();
         let others = ForeignKeyDescriptor { columns, referenced: referenced_columns, ..key.clone() };
-        let encodings = self.child_encodings(child, &others)?;
+        let comparison = self.comparison(child, &others)?;
 
         let mut gaps = Gaps::new();
-        let mut child_keys = Vec::new();
+        let mut parent_keys = Vec::new();
         for (old, gap) in removed.iter().zip(self.remaining_gaps(parent, key, removed).await?) {
             if !gap.is_empty()
-                && let Some(values) = self.to_child_types(child, &others, &old[..last])?
+                && let Some(lookup_key) = comparison.lookup_key(Side::Parent, &old[..last])?
             {
-                gaps.entry(encode_lookup_key(&values, &encodings)).or_default().push((gap, old.as_slice()));
-                child_keys.push(values);
+                gaps.entry(lookup_key).or_default().push((gap, old.as_slice()));
+                parent_keys.push(&old[..last]);
             }
         }
 
         let at = key.columns[last];
         let removed_key_of = |row: &[Datum]| -> SqlResult<Option<Vec<Datum>>> {
-            let lookup_key = encode_lookup_key(&project_columns(row, &others.columns), &encodings);
+            let Some(lookup_key) = comparison.row_lookup_key(row, &others.columns)? else { return Ok(None) };
             for (gap, old) in gaps.get(&lookup_key).into_iter().flatten() {
                 if !row[at].is_null() && gap.overlaps(&period_of(&row[at], &child.columns[at])?)? {
                     return Ok(Some(old.to_vec()));
@@ -194,7 +194,7 @@ impl ConstraintEnforcer<'_> {
         };
         let is_in_gap = |row: &[Datum]| removed_key_of(row).map(|old| old.is_some());
 
-        let mut children = self.scan_children(child, &others, &child_keys)?;
+        let mut children = self.scan_children(child, &others, self.comparison(child, &others)?, &parent_keys)?;
         children.filter = Some(&is_in_gap);
         let Some(row) = children.any(&self.state.locking).await? else { return Ok(()) };
 
