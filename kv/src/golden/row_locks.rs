@@ -8,7 +8,7 @@ use proto::{RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
 use super::{Outcome, key, next, rest};
-use crate::row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, Waiter};
+use crate::row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, Waiter};
 
 /// The script's state. Locks live for 10 ms. The region defaults to 2 and the term to 5.
 #[derive(Default)]
@@ -22,6 +22,7 @@ fn mode(args: &mut ArgumentConsumer<'_>) -> Result<RowLockMode, Box<dyn std::err
         "key-share" => Ok(RowLockMode::KeyShare),
         "share" => Ok(RowLockMode::Share),
         "no-key" => Ok(RowLockMode::NoKeyUpdate),
+        "no-key-write" => Ok(RowLockMode::NoKeyWrite),
         "update" => Ok(RowLockMode::Update),
         "key-write" => Ok(RowLockMode::KeyWrite),
         "probe" => Ok(RowLockMode::Probe),
@@ -96,6 +97,15 @@ impl super::Script for Script {
             "downgrade" => {
                 let mode = mode(args)?;
                 show(self.locks.downgrade(owner, &[next::<String>(args, "key")?.into()], mode, downgrades))
+            }
+            // Script command: `stored TRANSACTION MODE KEY claimant=OTHER [upgrade=true]` passes OTHER's lock to a
+            // large transaction that has a stored lock on the row.
+            "stored" => {
+                let claimant = Timestamp(key(args, "claimant")?);
+                let is_upgrade = key(args, "upgrade")?;
+                let stored_lock = StoredLock { owner, mode: mode(args)?, is_spilled: true };
+                self.locks.yield_to(stored_lock, &next::<String>(args, "key")?.into(), claimant, is_upgrade, until);
+                Vec::new()
             }
             // Script command: `give_up TRANSACTION KEY` cancels a wait for a row lock.
             "give_up" => show(self.locks.give_up(owner, &Bytes::from(next::<String>(args, "key")?))),

@@ -133,7 +133,8 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 }
 
 /// Runs the script command `spill NUMBER START put.a=VALUE_GENERATION … [primary=] [ttl_ms=] [marks=GENERATION,…]`,
-/// which stores one batch of a large transaction's writes as locks. With `runs=true` it may pack them.
+/// which stores one batch of a large transaction's writes as locks. With `runs=true` it may pack them. With
+/// `no_key=true` the writes allow KEY SHARE, and `row_lock=OWNER` names a transaction whose row locks block them.
 fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         spill: next(args, "number")?,
@@ -145,6 +146,8 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     };
     let marks: String = key(args, "marks")?;
     request.marks = marks.split(',').filter(|mark| !mark.is_empty()).map(str::parse).collect::<Result<_, _>>()?;
+    let allows_key_share: bool = key(args, "no_key")?;
+    let blocked_by: u64 = key(args, "row_lock")?;
 
     while let Some((change, value)) = args.next_key() {
         let (kind, user_key) = parse_change(change)?;
@@ -152,13 +155,20 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
         let user_key = Bytes::from(user_key.to_string());
         let value = Bytes::from(value.to_string());
         let generation = generation.parse()?;
-        request.mutations.push(Mutation { kind: kind as i32, key: user_key, value, generation, ..Default::default() });
+        request.mutations.push(Mutation {
+            kind: kind as i32,
+            key: user_key,
+            value,
+            generation,
+            allows_key_share,
+            ..Default::default()
+        });
     }
     if request.primary.is_empty() {
         request.primary = request.mutations[0].key.clone();
     }
 
-    let (batch, response) = txn::spill(reader, &request, &|_| None)?;
+    let (batch, response) = txn::spill(reader, &request, &|_| (blocked_by > 0).then_some(Timestamp(blocked_by)))?;
     Ok((batch, response.errors.first().map_or_else(|| "spilled".into(), show_error)))
 }
 
@@ -470,7 +480,8 @@ fn show_record(cf: Cf, record: &[u8]) -> String {
 
 fn show_spilled(spilled: &SpillHistory) -> String {
     let earlier = spilled.earlier.iter().map(|e| format!(" {} {}@{}", show_kind(e.kind), text(&e.value), e.generation));
-    format!(" spill {} generation {}, before{}:", spilled.spill, spilled.generation, earlier.collect::<String>())
+    let mode = if spilled.allows_key_share { " no-key" } else { "" };
+    format!(" spill {} generation {}{mode}, before{}:", spilled.spill, spilled.generation, earlier.collect::<String>())
 }
 
 fn show_kind(kind: WriteKind) -> &'static str {

@@ -376,6 +376,75 @@ async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
     large.lock_rows(&[key(1)], &lock).await.unwrap();
 }
 
+/// Returns a transaction that has updated the row 1 without changing a key, and has spilled that write.
+async fn spill_update(local: &LocalKv) -> Txn {
+    let large = lock_in_new_txn(local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
+    large.put(key(1), value(10)).unwrap();
+    large.spill().await.unwrap();
+    large
+}
+
+fn nowait(mode: RowLockMode) -> RowLock {
+    RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() }
+}
+
+#[tokio::test]
+async fn a_spilled_update_allows_key_share_until_its_row_is_deleted() {
+    let local = start_with_ten_rows().await;
+    let large = spill_update(&local).await;
+    let refusal = Some(Error::RowLocked { key: key(1) });
+
+    let sharer = local.client.begin().await.unwrap();
+    let rows = sharer.lock_rows(&[key(1)], &nowait(RowLockMode::KeyShare)).await.unwrap();
+    assert_eq!(rows[0].value, Some(value(1)));
+    assert_eq!(sharer.lock_rows(&[key(1)], &nowait(RowLockMode::Share)).await.err(), refusal);
+    assert_eq!(large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.err(), refusal);
+    sharer.commit(CommitOptions::default()).await.unwrap();
+
+    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait(RowLockMode::KeyWrite) };
+    assert_eq!(large.lock_rows(&[key(1)], &waiting).await.unwrap()[0].value, Some(value(10)));
+    assert_eq!(lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await.err(), refusal);
+
+    large.delete(key(1)).unwrap();
+    large.spill().await.unwrap();
+    assert_eq!(lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await.err(), refusal);
+}
+
+/// A child that is added while the stronger lock is lost would escape the search for children.
+#[tokio::test]
+async fn a_delete_after_a_spilled_update_fails_if_its_lock_was_lost() {
+    let local = start_with_ten_rows().await;
+    let large = spill_update(&local).await;
+    large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.unwrap();
+    large.delete(key(1)).unwrap();
+    large.guard_rows([key(1)]);
+
+    local.elect_again();
+    let sharer = local.client.begin().await.unwrap();
+    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait(RowLockMode::KeyShare) };
+    sharer.lock_rows(&[key(1)], &waiting).await.unwrap();
+    sharer.commit(CommitOptions::default()).await.unwrap();
+    assert_eq!(large.commit(CommitOptions::default()).await, Err(Error::Conflict { key: key(1) }));
+}
+
+#[tokio::test]
+async fn a_lock_that_is_upgraded_while_its_write_is_sent_stays_held() {
+    let config = ClientConfig { flush_keys: 1, lock_ttl: Duration::from_secs(60), ..ClientConfig::default() };
+    let local = LocalKv::start_with(&[], None, config);
+    let filling = local.client.begin().await.unwrap();
+    filling.put(key(1), value(1)).unwrap();
+    filling.commit(CommitOptions::default()).await.unwrap();
+
+    let large = lock_in_new_txn(&local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
+    large.put(key(1), value(10)).unwrap();
+    large.make_room().await.unwrap();
+    large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.unwrap();
+    large.spill().await.unwrap();
+
+    let sharer = lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await;
+    assert_eq!(sharer.err(), Some(Error::RowLocked { key: key(1) }));
+}
+
 /// An `Rpc` that holds back every commit request until the test lets it through.
 struct GatedRpc {
     service: Service,

@@ -4,11 +4,13 @@
 //! lock      01 ‖ kind u8 ‖ start_ts u64 ‖ ttl_ms u64 ‖ min_commit_ts u64 ‖ primary length u32 ‖ primary ‖ value
 //!           kind 00 put, 01 delete, 02 no change (only the put has a value); integers are big-endian
 //! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key) each
-//! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ number of earlier writes u32 ‖
-//!           (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
+//! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ mode u8 ‖
+//!           number of earlier writes u32 ‖ (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
+//!           mode 00 excludes all row locks, 01 allows KEY SHARE
 //! row end   the same with 20 added, and before the value a row end (see `row_end.rs`)
 //! history   the same with 10 added, and right before the value a write history (see `history.rs`)
-//! in a run  kind 08, or 48 if spilled, and after the primary: spill u64 ‖ generation u64 ‖ the future version record
+//! in a run  kind 08, or 48 if spilled, and after the primary: spill u64 ‖ generation u64 ‖ mode u8 ‖
+//!           the future version record
 //! rollback  01 ‖ 03
 //! ```
 //!
@@ -193,7 +195,7 @@ impl Lock {
 }
 
 fn version_offset(primary_len: usize) -> usize {
-    HEADER_LEN + primary_len + 8 + 8
+    HEADER_LEN + primary_len + 8 + 8 + 1
 }
 
 /// Encodes what the locks of a two-phase prewrite have in common as entries of a run: all fields before the generation.
@@ -301,7 +303,8 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     if is_run_entry {
         let spill = record.try_get_u64().ok()?;
         let generation = record.try_get_u64().ok()?;
-        let spilled = is_spilled.then_some(SpillHistory { spill, generation, earlier: Vec::new() });
+        let allows_key_share = record.try_get_u8().ok()? != 0;
+        let spilled = is_spilled.then_some(SpillHistory { spill, generation, allows_key_share, earlier: Vec::new() });
         let Version { kind, value, history, row_end, .. } = Version::decode(&[], record).ok()?;
         let [value, history] = [value, history].map(Bytes::copy_from_slice);
         let row_end = row_end::decode(row_end);
@@ -378,6 +381,7 @@ mod tests {
             let spilled = spilled.map(|(spill, generation, earlier_ones): (u64, u64, Vec<u64>)| SpillHistory {
                 spill,
                 generation,
+                allows_key_share: spill % 2 == 0,
                 earlier: earlier_ones.into_iter().map(earlier).collect(),
             });
             let [start_ts, ttl_ms, min_commit_ts] = numbers;

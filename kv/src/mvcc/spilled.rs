@@ -13,8 +13,14 @@
 //! No lock is removed before the transaction ends. If a rollback to a savepoint undoes all writes of a key, the key
 //! stays locked but unchanged. Each lock also records the number of the last request that changed it, so that a delayed
 //! request cannot bring back an undone write.
+//!
+//! The lock takes the place of the row lock in memory, in one of two modes. While the transaction has only updated the
+//! row without changing a key, or locked it in such a mode, it allows KEY SHARE. To delete the row or change a key, the
+//! transaction must then lock the row in memory like any other, and its next write makes the stored lock exclusive. No
+//! rollback to a savepoint weakens it again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use proto::wire::RowLockMode;
 
 use super::{
     MvccError, history,
@@ -44,6 +50,8 @@ pub struct SpillHistory {
     pub spill: u64,
     /// The generation of the current write, which orders it relative to the transaction's savepoints and statements.
     pub generation: u64,
+    /// Whether other transactions may lock the row FOR KEY SHARE.
+    pub allows_key_share: bool,
     /// The key's earlier writes, oldest first.
     pub earlier: Vec<SupersededWrite>,
 }
@@ -62,13 +70,14 @@ pub enum OwnWrite {
 impl SpillHistory {
     /// Returns the length of the output of [`SpillHistory::encode`].
     pub fn encoded_len(&self) -> usize {
-        8 + 8 + 4 + self.earlier.iter().map(|earlier| 8 + 1 + 4 + earlier.value.len()).sum::<usize>()
+        8 + 8 + 1 + 4 + self.earlier.iter().map(|earlier| 8 + 1 + 4 + earlier.value.len()).sum::<usize>()
     }
 
     /// Appends the stored form to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.put_u64(self.spill);
         out.put_u64(self.generation);
+        out.put_u8(self.allows_key_share.into());
         out.put_u32(self.earlier.len() as u32);
         for SupersededWrite { generation, kind, value } in &self.earlier {
             out.put_u64(*generation);
@@ -82,6 +91,7 @@ impl SpillHistory {
     pub fn decode(record: &mut &[u8]) -> Option<Self> {
         let spill = record.try_get_u64().ok()?;
         let generation = record.try_get_u64().ok()?;
+        let allows_key_share = record.try_get_u8().ok()? != 0;
         let count = record.try_get_u32().ok()?;
 
         let decode_earlier_write = |_| {
@@ -93,7 +103,7 @@ impl SpillHistory {
             Some(SupersededWrite { generation, kind, value: Bytes::copy_from_slice(value) })
         };
         let earlier = (0..count).map(decode_earlier_write).collect::<Option<Vec<SupersededWrite>>>()?;
-        Some(SpillHistory { spill, generation, earlier })
+        Some(SpillHistory { spill, generation, allows_key_share, earlier })
     }
 
     /// Drops the key's earlier writes that no savepoint or running statement can see, and returns the bytes of the
@@ -121,6 +131,17 @@ impl SpillHistory {
 }
 
 impl Lock {
+    /// Returns whether other transactions may lock the row FOR KEY SHARE beside this lock.
+    pub(crate) fn allows_key_share(&self) -> bool {
+        self.spilled.as_ref().is_some_and(|spilled| spilled.allows_key_share)
+    }
+
+    /// Returns the mode in which this lock's transaction holds the row.
+    pub(crate) fn mode(&self) -> RowLockMode {
+        let write_mode = if self.allows_key_share() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite };
+        self.row_lock_mode().unwrap_or(write_mode)
+    }
+
     /// Returns the value that the lock's own transaction reads from it. Writes with a sequence number above
     /// `generation` are ignored.
     pub fn own(&self, generation: u64) -> OwnWrite {
@@ -144,7 +165,12 @@ impl Lock {
         earlier.retain(|earlier| earlier.generation <= keep);
         let newest_write =
             earlier.pop().unwrap_or(SupersededWrite { generation: 0, kind: WriteKind::Lock, value: Bytes::new() });
-        let spilled = SpillHistory { spill, generation: newest_write.generation, earlier };
+        let spilled = SpillHistory {
+            spill,
+            generation: newest_write.generation,
+            allows_key_share: spilled.allows_key_share,
+            earlier,
+        };
         let row_end = self.row_end.clone().filter(|end| end.generation <= keep);
         Some(Lock {
             row_end,
@@ -183,7 +209,8 @@ mod tests {
 
     #[test]
     fn of_what_lies_between_two_marks_the_newest_is_kept() {
-        let all = SpillHistory { spill: 1, generation: 5, earlier: (1..5).map(earlier).collect() };
+        let all =
+            SpillHistory { spill: 1, generation: 5, allows_key_share: false, earlier: (1..5).map(earlier).collect() };
         for (marks, retained) in [(&[][..], &[][..]), (&[2, 4], &[2, 4]), (&[0], &[]), (&[4], &[4]), (&[1, 5, 9], &[1])]
         {
             let mut spilled = all.clone();
@@ -194,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_lock_goes_back_and_is_touched() {
-        let spilled = SpillHistory { spill: 7, generation: 5, earlier: vec![earlier(2), earlier(4)] };
+        let spilled =
+            SpillHistory { spill: 7, generation: 5, allows_key_share: false, earlier: vec![earlier(2), earlier(4)] };
         let lock = Lock {
             kind: WriteKind::Delete,
             start_ts: proto::Timestamp(9),

@@ -115,6 +115,17 @@ pub struct Waiter {
     pub twin: Timestamp,
 }
 
+/// A lock on a row that is stored in the engine, and that the table learns of when a request meets it.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredLock {
+    /// The transaction, by its start timestamp.
+    pub owner: Timestamp,
+    /// The mode in which it holds the row.
+    pub mode: RowLockMode,
+    /// Whether a large transaction has written the lock before its commit.
+    pub is_spilled: bool,
+}
+
 /// The result of a row lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireOutcome {
@@ -273,28 +284,38 @@ impl RowLocks {
             .collect()
     }
 
-    /// Takes the row lock away from `claimant` and gives it in `mode` to `holder`, a transaction that turns out to have
-    /// a stored lock on the row. `claimant` goes back to the front of the queue, so that deadlock detection sees it
-    /// waiting. The lock expires at `until` unless `holder` renews it.
+    /// Takes the row lock away from `claimant` and gives it to the owner of `stored_lock`. `claimant` goes back to the
+    /// front of the queue, so that deadlock detection sees it waiting. If it asks for an upgrade, it keeps KEY SHARE
+    /// where the stored lock allows that. The owner's lock expires at `until` unless the owner renews it.
     pub fn yield_to(
         &mut self,
-        (holder, mode): (Timestamp, RowLockMode),
+        stored_lock: StoredLock,
         key: &Bytes,
         claimant: Timestamp,
+        is_upgrade: bool,
         until: Instant,
     ) {
+        let StoredLock { owner, mode, is_spilled } = stored_lock;
         let Some(row) = self.locks_by_key.get_mut(key) else { return };
-        if row.holders.iter().any(|lock| lock.owner == holder) {
+        // A large transaction's entry may be from before its stored lock became stronger.
+        if row.holders.iter().any(|lock| lock.owner == owner && (lock.mode >= mode || !is_spilled)) {
             return;
         }
         let Some(position) = row.holders.iter().position(|lock| lock.owner == claimant) else { return };
 
-        let lock = row.holders.swap_remove(position);
+        let claim = row.holders.swap_remove(position);
         row.wait_queue.retain(|request| request.owner != claimant);
-        row.wait_queue.insert(0, lock);
-        row.holders.push(LockHolder { owner: holder, mode, scope: lock.scope });
+        row.wait_queue.insert(0, claim);
+        if is_upgrade && !conflicts(mode, RowLockMode::KeyShare) {
+            row.holders.push(LockHolder { mode: RowLockMode::KeyShare, ..claim });
+        }
 
-        let entry = self.owners.entry(holder).or_insert_with(|| LockOwner::expiring_at(until));
+        match row.holders.iter_mut().find(|lock| lock.owner == owner) {
+            Some(lock) => lock.mode = mode,
+            None => row.holders.push(LockHolder { owner, mode, scope: claim.scope }),
+        }
+
+        let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.keys.insert(key.clone());
     }

@@ -20,7 +20,7 @@ use crate::{
     Clock, Pd, Spawn,
     deadlock::report_pause,
     mvcc::Lock,
-    row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, WaitEdge, Waiter},
+    row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, WaitEdge, Waiter},
 };
 
 /// The row lock table of a store, with its waiting requests.
@@ -187,12 +187,20 @@ impl RowLockTable {
         self.state.lock().draining_regions.remove(&region);
     }
 
-    /// Transfers the in-memory row lock from `claimant` to the owner of `stored_lock`, a lock that turns out to be
+    /// Transfers the in-memory row lock from the sender of `request` to the owner of `lock`, which turns out to be
     /// stored for the row. The transferred lock expires after `lock_ttl`.
-    pub(super) fn transfer_lock_to(&self, stored_lock: &Lock, key: &Bytes, claimant: Timestamp, lock_ttl: Duration) {
-        let holder = (stored_lock.start_ts, stored_lock.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
+    pub(super) fn transfer_lock_to(
+        &self,
+        lock: &Lock,
+        key: &Bytes,
+        request: &wire::LockRowsRequest,
+        lock_ttl: Duration,
+    ) {
+        let stored_lock = StoredLock { owner: lock.start_ts, mode: lock.mode(), is_spilled: lock.spilled.is_some() };
+        let claimant = Timestamp(request.start_ts);
+        let is_upgrade = request.held.binary_search(key).is_ok();
         let until = self.clock.now() + lock_ttl;
-        self.update_and_wake(|state, _| state.locks.yield_to(holder, key, claimant, until));
+        self.update_and_wake(|state, _| state.locks.yield_to(stored_lock, key, claimant, is_upgrade, until));
     }
 
     /// Tells deadlock detection that `owner` waits for the transactions `others` to end. Returns `None` unless `owner`

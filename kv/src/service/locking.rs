@@ -10,6 +10,9 @@
 //! lock is resolved in a moment. Otherwise, or if the writer is a large transaction, the client gets the lock record
 //! and checks the writer's status. A durable row lock of a prepared transaction is met in the same way (`durable.rs`).
 //!
+//! A large transaction's lock may allow KEY SHARE ([`crate::mvcc::spilled`]). Such a request keeps its row lock, and
+//! reads the committed version once its client has found that transaction running.
+//!
 //! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
 //! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
@@ -257,8 +260,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Returns the requested keys on which the requesting transaction already has a prewritten lock. It needs no row
-    /// lock on those, and must not queue behind the transactions that are waiting for that prewritten lock.
+    /// Returns the requested keys on which the requesting transaction already has a prewritten lock that is strong
+    /// enough. It needs no row lock on those, and must not queue behind the transactions that wait for that lock.
     fn own_prewritten_keys(
         &self,
         snapshot: &RegionSnapshot,
@@ -268,7 +271,7 @@ impl RequestContext<'_> {
         if request.spilled {
             let reader = self.mvcc_reader(snapshot);
             for key in &request.keys {
-                if reader.lock(key)?.is_some_and(|lock| lock.start_ts.0 == request.start_ts) {
+                if reader.lock(key)?.is_some_and(|lock| satisfies_request(&lock, request)) {
                     own_keys.insert(key.clone());
                 }
             }
@@ -508,14 +511,17 @@ impl RequestContext<'_> {
     /// it. The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the
     /// request.
     fn transfer_lock_to_prewriter(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
-        let owner = Timestamp(request.start_ts);
+        if is_compatible(lock, request) {
+            return;
+        }
+
         match (&lock.spilled, request.policy()) {
             (Some(_), _) => {
-                self.inner.row_locks.transfer_lock_to(lock, key, owner, SPILLED_ROW_LOCK_TTL);
+                self.inner.row_locks.transfer_lock_to(lock, key, request, SPILLED_ROW_LOCK_TTL);
                 self.release_locks_after(request, key);
             }
             (None, RowLockPolicy::Wait) => {
-                self.inner.row_locks.transfer_lock_to(lock, key, owner, MAX_WAIT_FOR_PREWRITE)
+                self.inner.row_locks.transfer_lock_to(lock, key, request, MAX_WAIT_FOR_PREWRITE)
             }
             // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
             // lock and retries, and the retry would be refused if the row lock had gone to the writer.
@@ -627,8 +633,18 @@ fn error_response(error: KeyError) -> LockRowsResponse {
     LockRowsResponse { error: Some(error), ..Default::default() }
 }
 
+/// Returns whether `lock` is the requester's own, and holds the row at least in the requested mode.
+fn satisfies_request(lock: &Lock, request: &LockRowsRequest) -> bool {
+    lock.start_ts.0 == request.start_ts && lock.mode() >= request.mode()
+}
+
+/// Returns whether the requester may hold the row beside another transaction's `lock`.
+fn is_compatible(lock: &Lock, request: &LockRowsRequest) -> bool {
+    request.mode() == RowLockMode::KeyShare && lock.allows_key_share()
+}
+
 /// Reads the newest version of each requested row, as the requester sees it. Returns the first key and lock of another
-/// transaction instead, unless that is among `decided_commits`.
+/// transaction instead, unless that is among `decided_commits`, or compatible and known to be running.
 fn read_rows(
     reader: &Reader<'_>,
     request: &LockRowsRequest,
@@ -643,7 +659,8 @@ fn read_rows(
             continue;
         }
 
-        let lock = reader.lock(key)?;
+        let is_passed = |lock: &Lock| is_compatible(lock, request) && request.running_txns.contains(&lock.start_ts.0);
+        let lock = reader.lock(key)?.filter(|lock| !is_passed(lock));
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
             // A write that ends the row is left to become a version, from which `with_delete_or_move_info` reports it.
             let keeps_row = lock.kind == WriteKind::Put && lock.row_end.is_none();
@@ -664,7 +681,7 @@ fn read_rows(
 
         // A write that the requester has spilled takes the place of the committed value.
         let (commit_ts, committed_value) = reader.newest_value(key)?;
-        let is_own = lock.is_some();
+        let is_own = lock.as_ref().is_some_and(|lock| satisfies_request(lock, request));
         let own_write = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
         let own_generation = own_write.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
         let value = match lock.map_or(OwnWrite::Unchanged, |lock| lock.own(u64::MAX)) {

@@ -6,7 +6,7 @@ use proto::{
     Batch, KeyRange, Timestamp,
     wire::{
         DropGenerationsRequest, DropGenerationsResponse, Mutation, PrewriteRequest, PrewriteResponse, RegionError,
-        ResolveRequest, kv_response::Body,
+        ResolveRequest, RowLockMode, kv_response::Body,
     },
 };
 use raftstore::RegionSnapshot;
@@ -20,7 +20,12 @@ use crate::{
     txn,
 };
 
-use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedSnapshot};
+use super::{
+    RequestContext,
+    locking::lock_scope_of,
+    read::reply,
+    write::{LatchedSnapshot, row_lock_mode_of},
+};
 
 /// Maximum number of locks changed in one proposal, so that its log entry does not delay later entries for long.
 const MAX_LOCKS_PER_PROPOSAL: usize = 1024;
@@ -63,14 +68,18 @@ impl RequestContext<'_> {
             self.inner.row_locks.durable_lock_regions.insert(scope.region);
         }
 
-        let blocker = |key: &[u8], kind| self.txn_blocking_row_write(key, kind, owner, scope);
+        let blocker = |key: &[u8], mode| self.txn_blocking_row_write(key, mode, owner, scope);
         let evaluation = {
             let reader = self.prewrite_reader(&latched.snapshot, keys, &request);
             match &request.sorted {
                 Some(writes) => txn::write_sorted(&reader, &request, (writes, &sorted_rows), &|key, kind| {
-                    blocker(key, kind).is_some()
+                    blocker(key, row_lock_mode_of(kind)).is_some()
                 }),
-                None => txn::spill(&reader, &request, &|write: &Mutation| blocker(&write.key, write.kind())),
+                None => txn::spill(&reader, &request, &|write: &Mutation| {
+                    let mode =
+                        if write.allows_key_share { RowLockMode::NoKeyUpdate } else { row_lock_mode_of(write.kind()) };
+                    blocker(&write.key, mode)
+                }),
             }
         };
         let (batch, response) =

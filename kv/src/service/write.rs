@@ -199,19 +199,19 @@ impl RequestContext<'_> {
         if is_lost {
             Some(Timestamp::ZERO)
         } else {
-            self.txn_blocking_row_write(&write.key, write.kind(), owner, scope)
+            self.txn_blocking_row_write(&write.key, row_lock_mode_of(write.kind()), owner, scope)
         }
     }
 
-    /// Returns the transaction whose row lock, in memory or durable, conflicts with a write of `key` by `owner`.
+    /// Returns the transaction whose row lock, in memory or durable, conflicts with a write of `key` by `owner`
+    /// that counts as a lock in `mode`.
     pub(super) fn txn_blocking_row_write(
         &self,
         key: &[u8],
-        kind: MutationKind,
+        mode: RowLockMode,
         owner: Timestamp,
         scope: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
-        let mode = row_lock_mode_of(kind);
         self.inner.row_locks.blocking_txn(key, owner, mode, scope).or_else(|| self.durable_lock_owner(key, mode))
     }
 
@@ -531,7 +531,7 @@ fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), M
 }
 
 /// Returns the row lock mode that a write of this kind counts as, when it is checked against others' row locks.
-fn row_lock_mode_of(kind: MutationKind) -> RowLockMode {
+pub(super) fn row_lock_mode_of(kind: MutationKind) -> RowLockMode {
     match kind {
         MutationKind::Put => RowLockMode::NoKeyUpdate,
         MutationKind::Insert | MutationKind::Delete | MutationKind::Lock => RowLockMode::Update,

@@ -36,6 +36,7 @@ const MIN_LOCKS_PER_RUN: usize = 2;
 pub(super) struct NewLock<'a> {
     pub(super) kind: WriteKind,
     pub(super) generation: u64,
+    pub(super) allows_key_share: bool,
     pub(super) row_end: Option<&'a RowEnd>,
     pub(super) history: &'a [u8],
     pub(super) value: &'a [u8],
@@ -43,8 +44,15 @@ pub(super) struct NewLock<'a> {
 
 impl<'a> From<&'a Mutation> for NewLock<'a> {
     fn from(mutation: &'a Mutation) -> Self {
-        let Mutation { generation, row_end, history, value, .. } = mutation;
-        NewLock { kind: mutation.kind().into(), generation: *generation, row_end: row_end.as_deref(), history, value }
+        let Mutation { generation, allows_key_share, row_end, history, value, .. } = mutation;
+        NewLock {
+            kind: mutation.kind().into(),
+            generation: *generation,
+            allows_key_share: *allows_key_share,
+            row_end: row_end.as_deref(),
+            history,
+            value,
+        }
     }
 }
 
@@ -66,6 +74,7 @@ impl<'a> RunLockBuilder<'a> {
         let start = self.lock_suffixes.len();
         let start_ts = Timestamp(self.request.start_ts);
         self.lock_suffixes.extend_from_slice(&lock.generation.to_be_bytes());
+        self.lock_suffixes.push(lock.allows_key_share.into());
         let value = if lock.kind == WriteKind::Put { lock.value } else { &[] };
         version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.lock_suffixes);
         self.entries.push((key, start..self.lock_suffixes.len()));
@@ -220,16 +229,19 @@ mod tests {
         let request = PrewriteRequest { start_ts: 10, ttl_ms: 50, spill: 2, primary: "p".into(), ..Default::default() };
         let mut packer = RunLockBuilder::new(&request);
         for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
-            packer.push(key, NewLock { kind: WriteKind::Put, generation: 3, row_end: None, history: &[], value });
+            let kind = WriteKind::Put;
+            packer
+                .push(key, NewLock { kind, generation: 3, allows_key_share: true, row_end: None, history: &[], value });
         }
         let mut actual = Batch::default();
         packer.finish(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();
 
         let [start_ts, ttl_ms, min_commit_ts, spill, generation] = [10, 50, 11, 2, 3].map(u64::to_be_bytes);
-        let lock = [&b"\x01\x48"[..], &start_ts, &ttl_ms, &min_commit_ts, b"\0\0\0\x01p", &spill, &generation].concat();
+        let lock = [&b"\x01\x48"[..], &start_ts, &ttl_ms, &min_commit_ts, b"\0\0\0\x01p", &spill, &generation, b"\x01"]
+            .concat();
         let version = [&b"\x01\x00"[..], &start_ts, b"v"].concat();
         let record =
-            [&[0xF2, 1, 0, 58, 0, 2, 0][..], b"k", &lock, &version, &[1, 0, 2, 0, 3, 0, 4, 0], b"a1b2"].concat();
+            [&[0xF2, 1, 0, 59, 0, 2, 0][..], b"k", &lock, &version, &[1, 0, 2, 0, 3, 0, 4, 0], b"a1b2"].concat();
         let mut expected = Batch::default();
         expected.put(Cf::Lock, Bytes::from([&b"kb"[..], &start_ts, &spill].concat()), Bytes::from(record));
         assert_eq!(actual.ops, expected.ops);

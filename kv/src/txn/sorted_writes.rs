@@ -21,7 +21,7 @@ use crate::{
 /// One write of [`crate::Txn::send_sorted`], without its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortedWrite<'a> {
-    /// `Insert` requires that the key has no value.
+    /// `Insert` requires that the key has no value. A `Put` must change no key of its row: it allows KEY SHARE locks.
     pub kind: MutationKind,
     /// A number for the caller's own use, such as the row's position in its input.
     pub tag: u64,
@@ -90,8 +90,14 @@ pub fn write_sorted(
             lock.is_none() && !is_locked_by_other && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?;
         // Only a late request finds the primary free, and must not lock it again.
         if is_free && key != request.primary {
-            let new_lock =
-                NewLock { kind: kind.into(), generation: writes.generation, row_end: None, history: &[], value };
+            let new_lock = NewLock {
+                kind: kind.into(),
+                generation: writes.generation,
+                allows_key_share: kind == MutationKind::Put,
+                row_end: None,
+                history: &[],
+                value,
+            };
             packer.push(key, new_lock);
         } else {
             skipped.push(index);

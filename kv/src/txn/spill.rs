@@ -6,6 +6,7 @@
 //!   key not locked          check for conflicts as in a prewrite, then store the write as a lock
 //!   own lock from spill 3   a request of spill 3 or earlier is a duplicate or late, and is ignored
 //!                           a request of spill 4 replaces the write; the old one is kept if a savepoint needs it
+//!                           the lock allows KEY SHARE only as long as all its writes do
 //! ```
 //!
 //! As in two-phase commit, the primary's commit decides the outcome. Spilled locks are then resolved like any others.
@@ -17,7 +18,7 @@ use proto::{
     Batch, Cf, Timestamp,
     wire::{
         Aborted, AlreadyExists, DropGenerationsRequest, Mutation, MutationKind, PrewriteRequest, PrewriteResponse,
-        RowEnd, TooMuchKept, key_error::Kind,
+        RowEnd, RowLocked, TooMuchKept, key_error::Kind,
     },
 };
 
@@ -65,7 +66,7 @@ pub fn spill(
 
         let mut lock = match reader.lock(key)? {
             Some(own_lock) if own_lock.start_ts == start_ts => {
-                match action_on_own_lock(reader, own_lock, request, mutation)? {
+                match action_on_own_lock(reader, own_lock, request, mutation, row_blocker)? {
                     OwnLockAction::Keep => continue,
                     OwnLockAction::Replace(lock) => lock,
                     OwnLockAction::Refuse(kind) => return refuse(kind),
@@ -177,7 +178,12 @@ fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
         is_run_entry: false,
         row_end: mutation.row_end.clone(),
         history: mutation.history.clone(),
-        spilled: Some(SpillHistory { spill: request.spill, generation: mutation.generation, earlier }),
+        spilled: Some(SpillHistory {
+            spill: request.spill,
+            generation: mutation.generation,
+            allows_key_share: mutation.allows_key_share,
+            earlier,
+        }),
     }
 }
 
@@ -187,16 +193,25 @@ fn action_on_own_lock(
     own_lock: Lock,
     request: &PrewriteRequest,
     mutation: &Mutation,
+    row_blocker: RowBlocker<'_>,
 ) -> Result<OwnLockAction, MvccError> {
     let key = &mutation.key;
     let Some(mut spilled) = own_lock.spilled.clone() else {
         return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     };
 
-    // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
+    // Ignore duplicate and late requests, and lock-only mutations that add nothing to the existing lock.
     let is_lock_only = mutation.kind() == MutationKind::Lock;
-    if spilled.spill >= request.spill || (is_lock_only && mutation.history.is_empty()) {
+    let is_upgrade = spilled.allows_key_share && !mutation.allows_key_share;
+    if spilled.spill >= request.spill || (is_lock_only && mutation.history.is_empty() && !is_upgrade) {
         return Ok(OwnLockAction::Keep);
+    }
+
+    if is_upgrade {
+        if let Some(owner) = row_blocker(mutation) {
+            return Ok(OwnLockAction::Refuse(Kind::RowLocked(RowLocked { key: key.clone(), owner: owner.0 })));
+        }
+        spilled.allows_key_share = false;
     }
 
     // The write history is kept relative to the lock's value, so it is decoded and encoded anew.
@@ -237,7 +252,7 @@ fn action_on_own_lock(
     });
     spilled.earlier.extend(mutation.earlier.iter().map(to_superseded_write));
 
-    let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
+    let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, ..spilled };
     Ok(OwnLockAction::Replace(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
 }
 

@@ -187,6 +187,11 @@ impl HeldRowLocks {
         self.locks_by_key.get(key).map(|row| row.mode)
     }
 
+    /// Returns the mode in which a row is locked, or `None` if no lock has been granted.
+    pub(crate) fn granted_mode(&self, key: &Bytes) -> Option<RowLockMode> {
+        self.locks_by_key.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.mode)
+    }
+
     /// Returns the commit timestamp that the row had when it was locked, or `None` if it is not locked in any mode.
     pub(crate) fn commit_ts_at_lock(&self, key: &Bytes) -> Option<Timestamp> {
         self.locks_by_key.get(key)?.commit_ts_at_lock

@@ -22,7 +22,7 @@ use proto::{
 
 use super::{
     held_locks::{DowngradeRequest, LockToVerify},
-    resolver::LockResolveState,
+    resolver::{LockResolveState, TxnOutcome},
 };
 use crate::{
     Error, Instant,
@@ -514,7 +514,8 @@ impl Txn {
 
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
-        let body = Body::LockRows(self.build_lock_request(keys, lock, retry.snapshot_ts)?);
+        let request = self.build_lock_request(keys, lock, retry.snapshot_ts)?;
+        let body = Body::LockRows(LockRowsRequest { running_txns: retry.running_txns.clone(), ..request });
         let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
 
@@ -549,6 +550,11 @@ impl Txn {
             }
             None => Err(unexpected_response_error("row lock")),
             Some(KeyErrorClass::Locked(stored_lock)) => {
+                let may_pass = stored_lock.spilled && lock.mode == RowLockMode::KeyShare;
+                if may_pass && Box::pin(self.note_running_txn(&stored_lock, retry)).await? {
+                    return Ok(Vec::new());
+                }
+
                 // The store remembers a spilled lock's owner only briefly. So skip its row before another one is met.
                 if stored_lock.spilled && lock.on_locked == OnLocked::Skip {
                     retry.max_keys = keys.partition_point(|key| *key <= stored_lock.key).max(1);
@@ -558,6 +564,21 @@ impl Txn {
             }
             Some(refusal) => Err(unexpected_key_error(refusal)),
         }
+    }
+
+    /// Adds the owner of a spilled lock to the running transactions of `retry`, and makes it commit above this
+    /// transaction's snapshot. Returns `false` if it is among them already, or has ended.
+    async fn note_running_txn(&self, lock: &wire::LockRecord, retry: &mut RowLockRetryState) -> Result<bool, Error> {
+        if retry.running_txns.contains(&lock.start_ts) {
+            return Ok(false);
+        }
+
+        let snapshot = self.read_ts_taken().unwrap_or(self.start_ts());
+        if self.read_client().lock_owner_status(lock, Some(snapshot), retry.deadline).await? != TxnOutcome::Above {
+            return Ok(false);
+        }
+        retry.running_txns.push(lock.start_ts);
+        Ok(true)
     }
 
     /// Builds the request that locks `keys`. `snapshot_ts` is the timestamp at which the caller has read them, or 0.
@@ -594,6 +615,7 @@ impl Txn {
             downgrades,
             snapshot_ts,
             limit: 0,
+            running_txns: Vec::new(),
         })
     }
 
@@ -613,8 +635,8 @@ impl Txn {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
-                // The transaction has already written this key to the store, as a prewritten lock. That lock blocks
-                // others, so no in-memory row lock is needed.
+                // The transaction has already written this key to the store, as a prewritten lock. That lock is
+                // strong enough, so no in-memory row lock is needed.
                 state.locks.cancel_request(key);
             } else if row.skipped || !(is_wanted || state.locks.commit_ts_at_lock(key).is_some()) {
                 state.locks.cancel_request(key);
@@ -680,6 +702,8 @@ struct RowLockRetryState {
     snapshot_ts: u64,
     /// The most keys that the next request may have; at least 1.
     max_keys: usize,
+    /// See [`LockRowsRequest::running_txns`].
+    running_txns: Vec<u64>,
 }
 
 impl RowLockRetryState {
@@ -691,6 +715,7 @@ impl RowLockRetryState {
             resolve_state: LockResolveState::for_keys(),
             snapshot_ts,
             max_keys: MAX_KEYS_PER_REQUEST,
+            running_txns: Vec::new(),
         }
     }
 }

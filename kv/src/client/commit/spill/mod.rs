@@ -46,8 +46,8 @@ use parking_lot::Mutex;
 use proto::{
     KeyRange, Timestamp, keyspace,
     wire::{
-        DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, OwnWrites, PrewriteRequest, PrewriteResponse,
-        ResolveRequest, kv_request::Body, kv_response,
+        DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, MutationKind, OwnWrites, PrewriteRequest,
+        PrewriteResponse, ResolveRequest, RowLockMode, kv_request::Body, kv_response,
     },
 };
 
@@ -98,8 +98,9 @@ struct SpillBatch {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
-    /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
-    locked_keys: Vec<Bytes>,
+    /// The keys of this batch that have in-memory row locks, each with whether its stored lock allows KEY SHARE. The
+    /// row locks are released once the batch is written.
+    locked_keys: Vec<(Bytes, bool)>,
     /// The row locks that must stay held until this batch is written. They are verified afterwards.
     locks_to_verify: Vec<LockToVerify>,
     live_generations: Vec<u64>,
@@ -369,11 +370,13 @@ impl Txn {
         let trusts_locks = self.inner.client.has_planted_bug(Planted::TrustRowLocks);
         let mut locked_keys = Vec::new();
         let mut locks_to_verify = Vec::new();
-        for Mutation { key, seen_ts, .. } in &mut mutations {
+        for mutation in &mut mutations {
+            mutation.allows_key_share = may_allow_key_share(mutation, state.locks.granted_mode(&mutation.key));
+            let Mutation { key, seen_ts, allows_key_share, .. } = mutation;
             let Some(commit_ts_at_lock) = state.locks.commit_ts_at_lock(key) else { continue };
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
-            locked_keys.push(key.clone());
+            locked_keys.push((key.clone(), *allows_key_share));
             if state.lock_verified_keys.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
@@ -412,14 +415,19 @@ impl Txn {
             return Err(error);
         }
 
-        // The stored locks now protect the rows, so their row locks can go.
+        // The stored locks now protect the rows, so their row locks can go. One that was upgraded meanwhile is
+        // stronger than its stored lock, and stays.
         let released = {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spill_state {
                 spilled.batch_in_flight = None;
                 spilled.batch_result_receiver = None;
             }
-            state.locks.take_keys(&batch.locked_keys)
+            let is_replaced = |(key, allows_key_share): &&(Bytes, bool)| {
+                !allows_key_share || state.locks.granted_mode(key) < Some(RowLockMode::Update)
+            };
+            let keys = Vec::from_iter(batch.locked_keys.iter().filter(is_replaced).map(|(key, _)| key));
+            state.locks.take_keys(keys)
         };
         self.inner.client.release_rows_and_wait(self.inner.start_ts, released).await;
         Ok(())
@@ -845,6 +853,20 @@ impl Drop for SpilledLocksGuard {
             }
         };
         spawn.spawn_bulk(task.boxed());
+    }
+}
+
+/// Returns whether the stored lock of a spilled `write` may allow KEY SHARE. `mode` is that of the row's lock in
+/// memory. A row has none if an earlier stored lock serves as such, but a change of its key takes one anyway.
+fn may_allow_key_share(write: &Mutation, mode: Option<RowLockMode>) -> bool {
+    if write.row_end.is_some() || mode >= Some(RowLockMode::Update) {
+        return false;
+    }
+    match write.kind() {
+        MutationKind::Put => true,
+        // Without an exclusive row lock, this is a `Txn::lock`, unless it only carries the key's write history.
+        MutationKind::Lock => mode >= Some(RowLockMode::NoKeyUpdate) || !write.history.is_empty(),
+        MutationKind::Insert | MutationKind::Delete => false,
     }
 }
 
