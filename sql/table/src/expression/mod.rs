@@ -277,7 +277,7 @@ impl Expression {
         Self::cast_stored_as(catalog, from, to, context, to)
     }
 
-    /// Like [`Self::cast`] with an explicit cast, which applies neither the modifier nor the domain constraints of `to`.
+    /// Like [`Self::cast`] with an explicit cast, but without the modifier and the domain constraints of `to`.
     pub(crate) fn cast_to_base(catalog: &CatalogSnapshot, from: ColumnType, to: ColumnType) -> SqlResult<Option<Self>> {
         Self::cast_stored_as(catalog, from, to.pg_type.below_domains().plain(), Coercion::Explicit, to)
     }
