@@ -70,6 +70,13 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
 }
 
+/// Returns the table locks with which an [`online`] rewrite begins, or none for any other statement.
+pub fn of_online(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let Some(table) = online(statement, catalog) else { return Vec::new() };
+    let other_locks = of(statement, catalog).into_iter().filter(|(id, _)| *id != table);
+    [(table, Mode::ShareUpdateExclusive)].into_iter().chain(other_locks).collect()
+}
+
 /// Returns the table locks that a DROP needs: one on each table that it drops or changes.
 pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = LockCollector { catalog, locks: Vec::new() };

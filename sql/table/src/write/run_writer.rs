@@ -177,8 +177,8 @@ impl RunWriter {
         })
     }
 
-    /// Lets even a few keys be sent. Stored locks have fewer modes than row locks and outlast a rollback to a savepoint,
-    /// which matters little if the transaction ends with this statement.
+    /// Lets even a few keys be sent. Stored locks have fewer modes than row locks and outlast a rollback to a
+    /// savepoint, which matters little if the transaction ends with this statement.
     pub fn expect_commit(&mut self) {
         self.min_keys = 0;
     }

@@ -484,9 +484,7 @@ impl TransactionAccess<'_> {
         if let SchemaStatement::Ddl(ddl, sql) = statement {
             // `locks::online` names the table if it can be rewritten while writes go on. That needs only a weak lock at
             // first. Ask again once it is held, because the table may have changed during the wait.
-            let table =
-                |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
-            self.lock_tables_until_stable("ALTER TABLE", table).await?;
+            self.lock_tables_until_stable("ALTER TABLE", |catalog| locks::of_online(ddl, catalog)).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let tables = Arc::clone(&self.transaction.tables);
                 let fence = Arc::clone(&self.transaction.fence);
