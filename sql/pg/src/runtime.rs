@@ -74,6 +74,15 @@ pub trait Functions {
         arguments: &[Value],
         is_granted: bool,
     ) -> Result<Vec<Value>>;
+    /// Like [`Functions::values`] for a function with one value, but does not copy the arguments if it can help it. The
+    /// call must have no column definition list.
+    fn value(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[crate::eval::Operand<'_>],
+    ) -> Result<Value>;
     /// Starts a set-returning function that computes its values on demand. Returns `None`, without calling it, if the
     /// function cannot be streamed.
     fn stream(

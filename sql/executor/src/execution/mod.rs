@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, future::Future};
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     Runtime, Value,
-    eval::{self, Environment},
+    eval::{self, Environment, JsonbIndex, Operand, Registers},
 };
 use planner::plan::{Branch, ColumnId, Instrumentation, Node, Plan, Scalar, SortKey, SubplanId};
 use table::{
@@ -52,11 +52,12 @@ impl std::ops::DerefMut for TableAccess {
 /// The state of an execution that persists between calls into the executor.
 pub struct ExecutionState {
     /// The current value of each column, indexed by [`ColumnId`].
-    pub(crate) registers: Vec<Value>,
+    pub(crate) registers: Registers,
     /// The values of `$1`, `$2`, ….
     pub parameters: Vec<Value>,
     /// Reads the tables at the statement's snapshot.
     pub reader: TableAccess,
+    parameter_index: JsonbIndex,
     /// The memory pool and spill files for operators that buffer rows.
     pub(crate) spill: SpillSpace,
     /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
@@ -88,8 +89,9 @@ impl ExecutionState {
         create: fn(&Node) -> Box<dyn AnyOperator>,
     ) -> Self {
         ExecutionState {
-            registers: plan.columns.iter().map(|_| Value::Null).collect(),
+            registers: Registers::new(plan.columns.len()),
             parameters,
+            parameter_index: JsonbIndex::default(),
             reader: TableAccess(reader),
             spill,
             instrumentation: Vec::new(),
@@ -260,7 +262,7 @@ impl Execution<'_> {
 
 /// Loads the registers (value slots) `columns` from serialized `bytes`. Unlike [`Execution::deserialize`] it does not
 /// borrow the whole execution, so `bytes` may be borrowed from another of its fields.
-pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
+pub(crate) fn deserialize_into(registers: &mut Registers, columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;
     }
@@ -270,6 +272,18 @@ pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mu
 impl Environment for Execution<'_> {
     fn registers(&self) -> &[Value] {
         &self.state.registers
+    }
+
+    fn register_index(&self, position: usize) -> Option<&JsonbIndex> {
+        self.state.registers.jsonb_index(position)
+    }
+
+    fn parameter_index(&self) -> Option<&JsonbIndex> {
+        Some(&self.state.parameter_index)
+    }
+
+    fn stored_subplan(&self, id: SubplanId) -> Option<Operand<'_>> {
+        self.state.subplan_states.get(id.index())?.as_ref()?.final_result(self.plan.subplans.get(id.index())?)
     }
 
     fn parameters(&self) -> &[Value] {

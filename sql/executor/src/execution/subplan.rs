@@ -15,6 +15,8 @@ pub(super) struct SubplanState {
     outer_value_tracker: OuterValueTracker,
     /// The cached result of an EXISTS, scalar, row or array subquery.
     cached_result: Option<Value>,
+    /// The index of [`SubplanState::final_result`].
+    result_index: eval::JsonbIndex,
     /// The rows read so far of an ANY, ALL or row-comparison subquery.
     cached_rows: Option<RecordStore>,
     /// For [`SubplanKind::Hashed`]: the set of keys without a NULL field, and the set of keys with one.
@@ -36,6 +38,12 @@ impl Execution<'_> {
 }
 
 impl SubplanState {
+    /// Lends the result of an uncorrelated subquery, once it has run.
+    pub(super) fn final_result(&self, plan: &Subplan) -> Option<eval::Operand<'_>> {
+        let value = self.cached_result.as_ref().filter(|_| plan.outer_columns.is_empty() && !plan.reruns)?;
+        Some(eval::Operand { value, index: Some(&self.result_index) })
+    }
+
     /// Returns the subquery's value: the cached one if it is still valid, or else a newly computed one.
     fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         // The cache is stale if the outer columns that the subquery reads have changed. A volatile subquery that reads

@@ -22,6 +22,7 @@ use pg::{
     ast::Node,
     catalog::{Definition, Function, FunctionKind, MemoryCatalog, Volatility},
     column_definitions::{self, ResultColumn},
+    eval::Operand,
     oid,
     oids::{self, INLINE_CODE, PLPGSQL, SQL, object_of},
     tree::{self, Expr, Query},
@@ -125,7 +126,8 @@ impl<'a> Invocation<'a> {
                 let checks_syntax = false;
                 plpgsql::run_do_block(frame, &self.function.source, checks_syntax)
             } else {
-                plpgsql::run_function(frame, self.as_function_call(), self.arguments)
+                let arguments = self.arguments.iter().map(|value| Operand { value, index: None });
+                plpgsql::run_function(frame, self.as_function_call(), arguments)
             }
         })
     }
@@ -163,6 +165,31 @@ impl Functions for UserFunctionExecutor {
             }
             _ => call.run_plpgsql(runtime)?.into_values(),
         }
+    }
+
+    fn value(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[Operand<'_>],
+    ) -> Result<Value> {
+        let function = look_up_function(runtime, function)?;
+        let mut values = if function.language == PLPGSQL {
+            check_execute_privilege(runtime, &function)?;
+            let call = Invocation::new(function, types, &[]);
+            run_in_frame(runtime, &call.function, |frame| {
+                plpgsql::run_function(frame, call.as_function_call(), arguments.iter().copied())
+            })?
+            .into_values()?
+        } else {
+            let arguments = Vec::from_iter(arguments.iter().map(|argument| argument.value.clone()));
+            let is_granted = false;
+            self.values(runtime, function.oid, types, &arguments, is_granted)?
+        };
+
+        values.truncate(1);
+        Ok(values.pop().unwrap_or(Value::Null))
     }
 
     fn stream(

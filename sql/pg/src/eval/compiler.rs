@@ -73,9 +73,7 @@ impl<'a> Compiler<'a> {
             ExprKind::Const(value) => Ok(CompiledExpr::Constant(value.clone())),
             ExprKind::Param(number) => Ok(CompiledExpr::Parameter(number.wrapping_sub(1))),
             ExprKind::Var(var) => Ok(CompiledExpr::Register(var.relation)),
-            &ExprKind::SubColumn(id) => {
-                Ok(CompiledExpr::computation(move |scope| scope.environment.subplan(SubplanId(id as u32))))
-            }
+            &ExprKind::SubColumn(id) => Ok(CompiledExpr::Subplan(SubplanId(id as u32))),
             ExprKind::CaseTest => Ok(CompiledExpr::Placeholder),
             // A domain check is evaluated over a row whose only column is the value.
             ExprKind::DomainValue => Ok(CompiledExpr::Register(0)),
@@ -89,7 +87,10 @@ impl<'a> Compiler<'a> {
             ExprKind::CoerceViaIo(operand, _) => self.cast_via_text(operand, expr.ty),
             ExprKind::ArrayCoerce { arg, element, .. } => self.cast_elements(arg, element),
             ExprKind::CoerceToDomain(operand, _) => self.cast_to_domain(operand, expr.ty),
-            ExprKind::Subscript(subscript) if subscript.container.ty == oid::JSONB => self.jsonb_subscript(subscript),
+            ExprKind::Subscript(subscript) if subscript.container.ty == oid::JSONB => match &subscript.assign {
+                Some(source) => self.jsonb_assignment(subscript, source),
+                None => self.jsonb_read_subscript(expr),
+            },
             ExprKind::Subscript(subscript) => self.subscript(subscript),
             ExprKind::Bool(operator, operands) => self.logical(*operator, operands),
             ExprKind::NullTest(operand, is_null) => self.null_test(operand, *is_null),
@@ -138,13 +139,36 @@ impl<'a> Compiler<'a> {
             }));
         }
 
+        if let Some(read) = self.jsonb_read_call(call)? {
+            return Ok(read);
+        }
+
         // A cast function may return a type that is only binary-compatible with the cast's target. For example, the
         // cast from `int2` to `oid` calls `int4(int2)`.
         let declared = function::catalog_row(call.oid, self.runtime)?.result;
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         let returned = if is_cast && declared == oid::INT4 { declared } else { result };
         let function = Function::of_call(call, returned, self.runtime)?;
+        if function.borrows_arguments() {
+            return self.call_with_borrowed_arguments(function, &call.args);
+        }
         Ok(relabel(call_node(function, self.compile_all(&call.args)?), returned, result))
+    }
+
+    fn call_with_borrowed_arguments(self, function: Function, arguments: &[Expr]) -> Result<CompiledExpr> {
+        let arguments = arguments.iter().map(|argument| self.place(argument)).collect::<Result<Vec<_>>>()?;
+        Ok(CompiledExpr::computation(move |scope| {
+            let places = arguments.iter().map(|argument| argument.evaluate(scope)).collect::<Result<Vec<_>>>()?;
+            let operands = places.iter().map(|place| place.read(scope)).collect::<Result<Vec<_>>>()?;
+            let result = function.call_with_operands(&operands, scope.runtime());
+
+            if function.may_change_settings()
+                && let Some(memo) = scope.environment.memo()
+            {
+                memo.forget_settings();
+            }
+            result
+        }))
     }
 }
 
@@ -176,7 +200,7 @@ fn call_node(function: Function, arguments: Vec<CompiledExpr>) -> CompiledExpr {
 }
 
 /// Returns true for pure integer arithmetic, which is cheaper to recompute than to look up in the cache.
-fn is_cheap(expr: &Expr) -> bool {
+pub(super) fn is_cheap(expr: &Expr) -> bool {
     matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
 }
 

@@ -8,6 +8,7 @@ use std::{
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 
+use super::element::{JsonbIndex, Operand};
 use crate::Runtime;
 
 /// The number of a register: a slot that holds one column of the current row during execution.
@@ -38,12 +39,28 @@ impl SubplanId {
 pub trait Environment {
     /// Returns the values of the current row, indexed by [`ColumnId`].
     fn registers(&self) -> &[Value];
+    /// Returns the register at `position`, as expressions read it.
+    fn register(&self, position: usize) -> Option<&Value> {
+        self.registers().get(position)
+    }
+    /// Returns the index of the register at `position`. It must be cleared whenever that register changes.
+    fn register_index(&self, _position: usize) -> Option<&JsonbIndex> {
+        None
+    }
+    /// Returns the index of all parameters.
+    fn parameter_index(&self) -> Option<&JsonbIndex> {
+        None
+    }
     /// The values of `$1`, `$2`, ….
     fn parameters(&self) -> &[Value];
     /// Returns the evaluation context, which gives access to the session's settings and catalog.
     fn runtime(&self) -> &Runtime<'_>;
     /// The value of a subquery for the current row.
     fn subplan(&mut self, id: SubplanId) -> Result<Value>;
+    /// Lends the value of a subquery, if it is at hand and cannot change during the evaluation of an expression.
+    fn stored_subplan(&self, _id: SubplanId) -> Option<Operand<'_>> {
+        None
+    }
     /// Returns the cache for subexpressions that have the same value for all rows, or `None` to recompute them for each
     /// row. The cache is valid only for one statement with one set of parameter values.
     fn memo(&mut self) -> Option<&mut Memo> {

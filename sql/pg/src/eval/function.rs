@@ -8,7 +8,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Record, Value};
 
 use super::{
-    LARGE_VALUE_BYTES, RowEnvironment, Scalar, container,
+    LARGE_VALUE_BYTES, Operand, RowEnvironment, Scalar, container,
     fast_path::{self, FastPath},
 };
 use crate::{
@@ -195,6 +195,25 @@ impl Function {
 
     pub fn may_change_settings(&self) -> bool {
         matches!(self.body, Implementation::Routine(_)) && self.row.volatility == Volatility::Volatile
+    }
+
+    /// Returns whether the function is one in PL/pgSQL with an argument that may be too large to copy for each call.
+    pub fn borrows_arguments(&self) -> bool {
+        let may_be_large = |ty: &u32| catalog::type_of(*ty).is_some_and(|row| row.layout.length < 0);
+        // A function that returns `record` may have a column definition list among its arguments.
+        matches!(self.body, Implementation::Routine(function) if !overrides::is_override(function))
+            && self.row.language == oids::PLPGSQL
+            && self.result != rupg_types::oid::RECORD
+            && self.argument_types.iter().any(may_be_large)
+    }
+
+    /// Calls a function that [`Function::borrows_arguments`].
+    pub fn call_with_operands(&self, arguments: &[Operand<'_>], runtime: &Runtime<'_>) -> Result<Value> {
+        if self.row.is_strict && arguments.iter().any(|argument| argument.value.is_null()) {
+            return Ok(Value::Null);
+        }
+        self.activate(runtime);
+        runtime.user_functions()?.value(runtime, self.row.oid, (&self.argument_types, self.result), arguments)
     }
 
     #[inline]

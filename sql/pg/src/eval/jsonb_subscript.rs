@@ -1,43 +1,31 @@
-//! Subscripts of `jsonb`, such as `value['key'][0]`, read and assigned (manual, 8.14.5).
+//! Assignments to subscripts of `jsonb`, such as `value['key'][0]` (manual, 8.14.5).
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_types::{Array, JsonItem, JsonTree, Value, json_index, oid};
+use rupg_types::{JsonItem, JsonTree, Value, json_index};
 
 use super::{
     compiler::Compiler,
-    function::Function,
     node::{CompiledExpr, eval_all},
 };
-use crate::tree::Subscript;
-
-/// `pg_proc.oid` of `jsonb_extract_path`.
-const EXTRACT_PATH: u32 = 3217;
+use crate::tree::{Expr, Subscript};
 
 impl Compiler<'_> {
-    pub fn jsonb_subscript(self, subscript: &Subscript) -> Result<CompiledExpr> {
+    pub fn jsonb_assignment(self, subscript: &Subscript, source: &Expr) -> Result<CompiledExpr> {
         let container = self.compile(&subscript.container)?;
         let keys = self.compile_all(subscript.bounds())?;
-        let source = subscript.assign.as_ref().map(|source| self.compile(source)).transpose()?;
-        let extract = Function::new(EXTRACT_PATH, vec![oid::JSONB, oid::TEXT_ARRAY], oid::JSONB, self.runtime)?;
+        let source = self.compile(source)?;
 
         Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let keys = eval_all(&keys, scope)?;
             let text = |key: &Value| key.as_i64().map(|at| at.to_string()).or_else(|| key.as_str().map(str::to_owned));
-            match (keys.iter().map(text).collect::<Option<Vec<_>>>(), &source) {
-                (None, None) => Ok(Value::Null),
-                (None, Some(_)) => {
-                    Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null"))
-                }
-                (Some(path), None) => {
-                    let path = Array::one(path.into_iter().map(|key| Some(Value::Text(key))).collect());
-                    extract.call(&[container, Value::Array(Box::new(path))], scope.runtime())
-                }
-                (Some(path), Some(source)) => {
-                    let empty = if matches!(keys.first(), Some(Value::Int4(_))) { "[]" } else { "{}" };
-                    assign(container.as_str().unwrap_or(empty), &path, source.value(scope)?.as_str().unwrap_or("null"))
-                }
-            }
+            let Some(path) = keys.iter().map(text).collect::<Option<Vec<_>>>() else {
+                let message = "jsonb subscript in assignment must not be null";
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+            };
+
+            let empty = if matches!(keys.first(), Some(Value::Int4(_))) { "[]" } else { "{}" };
+            assign(container.as_str().unwrap_or(empty), &path, source.value(scope)?.as_str().unwrap_or("null"))
         }))
     }
 }

@@ -5,7 +5,10 @@ use std::any::Any;
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 
-use super::environment::{Environment, MemoKey};
+use super::{
+    element::JsonbIndex,
+    environment::{Environment, MemoKey, SubplanId},
+};
 use crate::Runtime;
 
 /// The state of one evaluation of an expression: its inputs, and the current value of the `CaseTest` placeholder.
@@ -58,6 +61,7 @@ pub(super) enum CompiledExpr {
     Register(usize),
     Parameter(usize),
     Placeholder,
+    Subplan(SubplanId),
     /// A closure that returns a boolean, with `None` for NULL.
     Predicate(Closure<Option<bool>>),
     Computation(Closure<Value>),
@@ -77,6 +81,7 @@ impl CompiledExpr {
         match self {
             CompiledExpr::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
             CompiledExpr::Computation(compute) => compute(scope),
+            CompiledExpr::Subplan(id) => scope.environment.subplan(*id),
             _ => self.read(&None, scope).cloned(),
         }
     }
@@ -90,11 +95,12 @@ impl CompiledExpr {
     }
 
     /// The first of two steps that evaluate a node without copying its value. Returns the computed value, or `None` for
-    /// a constant, column or parameter, which `read` can borrow in place.
+    /// a constant, column, parameter or stored subquery result, which `read` can borrow in place.
     #[inline]
     pub fn compute(&self, scope: &mut EvalScope<'_>) -> Result<Option<Value>> {
         match self {
             CompiledExpr::Predicate(_) | CompiledExpr::Computation(_) => self.value(scope).map(Some),
+            CompiledExpr::Subplan(id) if scope.environment.stored_subplan(*id).is_none() => self.value(scope).map(Some),
             _ => Ok(None),
         }
     }
@@ -107,12 +113,25 @@ impl CompiledExpr {
     pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a EvalScope<'_>) -> Result<&'a Value> {
         let value = match self {
             CompiledExpr::Constant(value) => Some(value),
-            CompiledExpr::Register(at) => scope.environment.registers().get(*at),
+            CompiledExpr::Register(at) => scope.environment.register(*at),
             CompiledExpr::Parameter(at) => scope.environment.parameters().get(*at),
             CompiledExpr::Placeholder => scope.case_test_value.as_ref(),
-            CompiledExpr::Predicate(_) | CompiledExpr::Computation(_) => computed.as_ref(),
+            CompiledExpr::Subplan(id) if computed.is_none() => {
+                scope.environment.stored_subplan(*id).map(|stored| stored.value)
+            }
+            CompiledExpr::Subplan(_) | CompiledExpr::Predicate(_) | CompiledExpr::Computation(_) => computed.as_ref(),
         };
         value.ok_or_else(|| malformed_expr_error("a column or a parameter without a value"))
+    }
+
+    /// Returns the index that the environment keeps for the value which `read` borrows from it.
+    pub fn index<'a>(&self, scope: &'a EvalScope<'_>) -> Option<&'a JsonbIndex> {
+        match self {
+            CompiledExpr::Register(at) => scope.environment.register_index(*at),
+            CompiledExpr::Parameter(_) => scope.environment.parameter_index(),
+            CompiledExpr::Subplan(id) => scope.environment.stored_subplan(*id)?.index,
+            _ => None,
+        }
     }
 
     /// Evaluates the node, and lends its value to `body`.

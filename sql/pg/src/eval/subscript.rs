@@ -157,16 +157,16 @@ impl Compiler<'_> {
         };
         let bounds =
             Subscripts { upper: compile(&subscript.upper)?, lower: subscript.lower.as_ref().map(compile).transpose()? };
-        let container = self.compile(&subscript.container)?;
 
         let Some(source) = &subscript.assign else {
+            let container = self.place(&subscript.container)?;
             return Ok(CompiledExpr::computation(move |scope| {
-                let computed = container.compute(scope)?;
-                if container.read(&computed, scope)?.is_null() {
+                let place = container.evaluate(scope)?;
+                if place.read(scope)?.value.is_null() {
                     return Ok(Value::Null);
                 }
                 let Some(bounds) = bounds.evaluate(scope)? else { return Ok(Value::Null) };
-                bounds.fetch(container.read(&computed, scope)?)
+                bounds.fetch(place.read(scope)?.value)
             }));
         };
 
@@ -174,6 +174,7 @@ impl Compiler<'_> {
             crate::tree::base_type(subscript.container.ty),
             oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
         );
+        let container = self.compile(&subscript.container)?;
         let reads_old = reads_old_value(source);
         let source = self.compile(source)?;
 

@@ -46,6 +46,12 @@ fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
     })
 }
 
+/// Returns all registers (value slots), for writing those of the scan.
+#[inline]
+fn registers_of<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
+    execution.state.registers.for_writing(node.columns.iter().map(|(register, _)| register.index()))
+}
+
 /// Returns the index that an index-only scan reads.
 fn covering_index(node: &Scan) -> Option<&IndexCodec> {
     let Access::Index(scan) = &node.access else { return None };
@@ -119,7 +125,7 @@ impl ScanProjection {
         // An index entry has its columns in its own key, and those of the primary key in the row key.
         let (key, value) = match &mut self.index_only_decoder {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
-                decoder.decode(key, &mut execution.state.registers)?;
+                decoder.decode(key, registers_of(node, execution))?;
                 row_key.clear();
                 index.append_row_key(key, value, row_key)?;
                 (&row_key[..], &[][..])
@@ -127,9 +133,9 @@ impl ScanProjection {
             _ => (key, value),
         };
 
-        self.pre_filter_decoder.decode(key, value, &mut execution.state.registers)?;
+        self.pre_filter_decoder.decode(key, value, registers_of(node, execution))?;
         if self.has_system_columns && !self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, registers_of(node, execution))?;
         }
 
         let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
@@ -138,10 +144,10 @@ impl ScanProjection {
         }
 
         if let Some(late_decoder) = &self.post_filter_decoder {
-            late_decoder.decode(key, value, &mut execution.state.registers)?;
+            late_decoder.decode(key, value, registers_of(node, execution))?;
         }
         if self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, registers_of(node, execution))?;
         }
 
         // A hashed `ctid` is recorded with its key, so that the transaction can find the row by it. It must be unique.

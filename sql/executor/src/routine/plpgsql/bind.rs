@@ -6,6 +6,7 @@ use std::{cell::RefCell, rc::Rc};
 use analyzer::{Precedence, Variables};
 use pg::{
     Error, Result, SqlState, Value,
+    eval::{Operand, Scalar},
     parsed::not_yet,
     tree::{Expr, ExprKind},
     trigger_functions::SystemColumns,
@@ -22,7 +23,7 @@ const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "
 const SYSTEM_COLUMN_POSITION: usize = usize::MAX;
 
 /// The variable, or the field of one, that a parameter stands for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct VariableParameter {
     pub variable: VariableId,
     /// The field's position at the time of analysis, and its name.
@@ -31,6 +32,16 @@ pub(super) struct VariableParameter {
     pub type_mod: i32,
     /// The oid of the collation, or 0 for that of the type.
     collation: u32,
+    /// If the parameter is an element of the variable: the simple expression that reads it.
+    pub element_read: Option<Scalar>,
+    /// Whether the statement needs only elements of this parameter, and so gets NULL for it.
+    pub is_unused: bool,
+}
+
+impl VariableParameter {
+    fn new(variable: VariableId, field: Option<(usize, String)>, oid: u32, type_mod: i32, collation: u32) -> Self {
+        VariableParameter { variable, field, oid, type_mod, collation, element_read: None, is_unused: false }
+    }
 }
 
 /// The parameters that stand for the variables of a statement, and what their types depend on.
@@ -48,11 +59,43 @@ impl VariableBinding {
         self.variable_row_shapes.iter().all(|(id, shape)| call.variable_row_shapes[*id] == *shape)
     }
 
+    /// Adds the parameter that `read` computes from the one at the 0-based position `container`. Returns its position.
+    pub(super) fn add_element_read(&mut self, container: usize, read: Scalar) -> usize {
+        let Expr { ty, typmod, collation, .. } = *read.expr();
+        let parameter = VariableParameter::new(self.parameters[container].variable, None, ty, typmod, collation);
+        let parameter = VariableParameter { element_read: Some(read), ..parameter };
+
+        // Equal expressions must stay equal, such as a target and its key in GROUP BY.
+        if let Some(position) = self.parameters.iter().position(|other| *other == parameter) {
+            return position;
+        }
+        self.parameters.push(parameter);
+        self.parameters.len() - 1
+    }
+
+    /// Lends the field that the parameter at a 0-based position stands for, if that is as it was at the analysis.
+    #[inline]
+    pub(super) fn unchanged_field<'c>(&self, position: usize, call: &'c FunctionCall<'_, '_>) -> Option<Operand<'c>> {
+        let parameter = self.parameters.get(position)?;
+        let (field_index, name) = parameter.field.as_ref()?;
+        let field = call.variable_row_shapes[parameter.variable].as_ref()?.fields.get(*field_index)?;
+        if field.oid != parameter.oid || field.name != *name {
+            return None;
+        }
+
+        let Value::Record(row) = &call.variable_values[parameter.variable] else { return None };
+        let index = call.variable_values.jsonb_index(parameter.variable);
+        Some(Operand { value: row.values.get(*field_index)?, index })
+    }
+
     /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
     /// if its record has lost it, and with 42804 if its type has changed since the analysis.
     #[inline]
     pub(super) fn parameter_value(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
-        let VariableParameter { variable, field, oid: analysed_oid, .. } = &self.parameters[position];
+        let VariableParameter { variable, field, oid: analysed_oid, element_read, .. } = &self.parameters[position];
+        if let Some(read) = element_read {
+            return call.eval_on_variables(read, self);
+        }
         let Some((field_index, name)) = field else { return Ok(call.variable_values[*variable].clone()) };
 
         // The field is usually where it was at the analysis. Otherwise it is looked up by name.
@@ -81,7 +124,10 @@ impl VariableBinding {
 
     /// Returns the current values of all parameters. Fails like [`VariableBinding::parameter_value`].
     pub(super) fn parameter_values(&self, call: &FunctionCall<'_, '_>) -> Result<Vec<Value>> {
-        (0..self.parameters.len()).map(|position| self.parameter_value(position, call)).collect()
+        let value = |(position, parameter): (usize, &VariableParameter)| {
+            if parameter.is_unused { Ok(Value::Null) } else { self.parameter_value(position, call) }
+        };
+        self.parameters.iter().enumerate().map(value).collect()
     }
 }
 
@@ -172,7 +218,10 @@ impl Variables for VariableBinder<'_, '_, '_> {
             let oid = shape.fields[field_index].oid;
             let type_mod = shape.fields[field_index].type_mod;
             let collation = shape.collation(field_index);
-            Ok((name.clone(), self.parameter_expr_for(VariableParameter { variable, field, oid, type_mod, collation })))
+            Ok((
+                name.clone(),
+                self.parameter_expr_for(VariableParameter::new(variable, field, oid, type_mod, collation)),
+            ))
         };
 
         let names = self.function_call.variable_row_shape(variable)?.fields.iter().map(|field| &field.name);
@@ -197,7 +246,7 @@ impl FunctionCall<'_, '_> {
         let Some(name) = field else {
             let (oid, type_mod) = self.variable_type(variable);
             let collation = self.function.variable_collation(variable);
-            return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
+            return Ok(VariableParameter::new(variable, None, oid, type_mod, collation));
         };
 
         let (shape, field_index) = match self.find_record_field(variable, name) {
@@ -206,19 +255,13 @@ impl FunctionCall<'_, '_> {
                 let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
                 let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
                 let field = Some((SYSTEM_COLUMN_POSITION, name.to_owned()));
-                return Ok(VariableParameter { variable, field, oid, type_mod: -1, collation: 0 });
+                return Ok(VariableParameter::new(variable, field, oid, -1, 0));
             }
             result => result?,
         };
 
         let field = &shape.fields[field_index];
         let collation = shape.collation(field_index);
-        Ok(VariableParameter {
-            variable,
-            field: Some((field_index, name.to_owned())),
-            oid: field.oid,
-            type_mod: field.type_mod,
-            collation,
-        })
+        Ok(VariableParameter::new(variable, Some((field_index, name.to_owned())), field.oid, field.type_mod, collation))
     }
 }

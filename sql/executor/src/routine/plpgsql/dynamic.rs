@@ -134,7 +134,7 @@ pub(super) fn analyse_and_lock_tables(
         let session = frame.session_snapshot();
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameter_types_of(values));
         let is_dynamic = true;
-        let query = AnalysedQuery::new(frame, parsed, analyzer, is_dynamic)?;
+        let query = AnalysedQuery::new(frame, parsed, analyzer, is_dynamic, |_| {})?;
         // If the catalog has changed during the wait for the locks, the query is analysed again.
         if query.try_lock_tables(frame)? {
             return Ok(query_row_source(Rc::new(query), values));

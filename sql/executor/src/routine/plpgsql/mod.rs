@@ -4,10 +4,11 @@
 //!   parse       the declared types, and the checks of a new function
 //!   compiled    the session's cache of parsed functions
 //!   bind        turns the variables in a statement into parameters
+//!               element_reads: and the reads of their elements into further ones
 //!   query       analyses statements, and keeps them while they are valid
 //!   arithmetic  a shortcut for expressions over integers
 //!   dynamic     EXECUTE and utility statements
-//!   variables   reads and assigns variables;   types: the fields of rows, and casts
+//!   variables   reads and assigns variables;   values: holds them;   types: the fields of rows, and casts
 //!   rows        FOR loops and cursors;   results: RETURN and its sets
 //! ```
 
@@ -15,6 +16,7 @@ mod arithmetic;
 mod bind;
 mod compiled;
 mod dynamic;
+mod element_reads;
 mod host;
 mod parse;
 mod query;
@@ -22,6 +24,7 @@ mod results;
 mod rows;
 pub(super) mod syntax;
 mod types;
+mod values;
 mod variables;
 
 use std::{rc::Rc, sync::Arc};
@@ -29,6 +32,7 @@ use std::{rc::Rc, sync::Arc};
 use pg::{
     Array, Result, Statement, Value,
     catalog::{Attribute, Function},
+    eval::Operand,
     oid,
     trigger_functions::{SystemColumns, TriggerCall},
 };
@@ -39,6 +43,7 @@ use self::{
     compiled::CompiledFunction,
     results::CallResult,
     types::{RowShape, TypedValue},
+    values::VariableValues,
 };
 pub(super) use self::{
     compiled::clear_cache,
@@ -54,7 +59,7 @@ struct FunctionCall<'a, 'b> {
     frame: &'a CallFrame<'b>,
     function: &'a CompiledFunction,
     /// The values of the variables. A simple expression reads them in place, as its registers.
-    variable_values: Vec<Value>,
+    variable_values: VariableValues<'a>,
     /// For each variable that is not a scalar: the type and the fields of its current value.
     variable_row_shapes: Vec<Option<Rc<RowShape>>>,
     call_result: CallResult,
@@ -69,7 +74,7 @@ struct FunctionCall<'a, 'b> {
 impl<'a, 'b> FunctionCall<'a, 'b> {
     fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
         let count = function.program.variables.len();
-        let values = (0..count).map(|_| Value::Null).collect();
+        let values = VariableValues::new(count);
         let shapes = vec![None; count];
         FunctionCall {
             frame,
@@ -91,10 +96,10 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
 }
 
 /// Runs a function or a procedure.
-pub(super) fn run_function(
+pub(super) fn run_function<'a>(
     frame: &CallFrame<'_>,
     form: analyzer::FunctionCall<'_>,
-    arguments: &[Value],
+    arguments: impl Iterator<Item = Operand<'a>>,
 ) -> Result<ResultSet> {
     let types = form.argument_types;
     let column_definitions = form.columns.map(<[_]>::to_vec);
@@ -103,19 +108,16 @@ pub(super) fn run_function(
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, column_definitions)?);
 
     // Output parameters start as NULL. The inputs come second, so that an INOUT parameter gets its argument.
-    let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
-    let inputs = function
-        .inputs
-        .iter()
-        .zip(arguments)
-        .zip(types)
-        .map(|((id, value), argument_type)| (*id, value.clone(), *argument_type));
-    for (id, value, value_type) in outputs.chain(inputs) {
+    let outputs = function.outputs.iter().map(|id| (*id, Operand { value: &Value::Null, index: None }, oid::RECORD));
+    let inputs = function.inputs.iter().zip(arguments).zip(types);
+    let inputs = inputs.map(|((id, argument), argument_type)| (*id, argument, *argument_type));
+    for (id, argument, argument_type) in outputs.chain(inputs) {
         let declared = function.program.variables[id].data_type;
+        let copy = |type_oid| TypedValue::new(argument.value.clone(), type_oid);
         match declared.class {
-            TypeClass::Scalar => call.variable_values[id] = value,
-            TypeClass::Composite => call.assign_variable(id, TypedValue::new(value, declared.oid))?,
-            TypeClass::Record | TypeClass::Any => call.assign_variable(id, TypedValue::new(value, value_type))?,
+            TypeClass::Scalar => call.variable_values.set_argument(id, argument),
+            TypeClass::Composite => call.assign_variable(id, copy(declared.oid))?,
+            TypeClass::Record | TypeClass::Any => call.assign_variable(id, copy(argument_type))?,
         }
     }
 
@@ -168,8 +170,8 @@ pub(super) fn run_trigger(
         if arguments.is_empty() { Value::Null } else { Value::Array(Box::new(Array::vector(arguments))) },
     ];
 
-    for (variable, value) in call.variable_values.iter_mut().zip(values) {
-        *variable = value;
+    for (id, value) in values.into_iter().enumerate() {
+        call.variable_values[id] = value;
     }
     // NEW and OLD have the table's shape even while they are NULL.
     for variable_shape in call.variable_row_shapes.iter_mut().take(2) {
@@ -187,8 +189,8 @@ pub(super) fn run_event_trigger(frame: &CallFrame<'_>, definition: &Arc<Function
     // An event trigger has no trigger oid. `Some(0)` still marks the call as one by a trigger.
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::VOID, None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
-    for (variable, value) in call.variable_values.iter_mut().zip(variables) {
-        *variable = Value::text(value);
+    for (id, value) in variables.into_iter().enumerate() {
+        call.variable_values[id] = Value::text(value);
     }
     call.run().map(drop)
 }

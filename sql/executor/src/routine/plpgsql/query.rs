@@ -13,12 +13,12 @@ use pg::{
     Error, Kind, ParsedStatement, Result, Rows, Runtime, SqlState, Statement, Value, WriteKind,
     ast::Node,
     catalog::Volatility,
-    eval::{self, ColumnId, Environment, Scalar, SubplanId},
+    eval::{self, ColumnId, Environment, JsonbIndex, Operand, Scalar, SubplanId},
     host::RowSink,
     oid,
     oids::{self, SQL},
     overrides,
-    tree::{self, Expr, ExprKind},
+    tree::{self, Expr, ExprKind, Query},
 };
 use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
 
@@ -26,7 +26,7 @@ use super::{
     FunctionCall,
     arithmetic::IntegerExpr,
     bind::{VariableBinder, VariableBinding},
-    dynamic,
+    dynamic, element_reads,
     syntax::{report_to_error, with_internal_query},
     types::{RowShape, TypedValue, cast},
     variables::Row,
@@ -42,6 +42,8 @@ use crate::routine::{
 const MAX_VARIANTS_PER_STATEMENT: usize = 4;
 /// `pg_proc.oid` of `array_append`.
 const ARRAY_APPEND_OID: u32 = 378;
+/// `pg_proc.oid` of `array_cat`.
+pub(super) const ARRAY_CAT_OID: u32 = 383;
 /// The types whose input and output look up an object of the catalog.
 const OBJECT_ID_TYPES: [u32; 9] = [
     oid::REGCONFIG,
@@ -75,20 +77,25 @@ pub(super) struct AnalysedQuery {
 }
 
 impl AnalysedQuery {
-    /// Analyses a statement and prepares it for running. `is_dynamic` is true for EXECUTE. Fails with 42501 if a
-    /// privilege is missing.
+    /// Analyses a statement and prepares it for running. `is_dynamic` is true for EXECUTE. `rewrite` may change
+    /// any statement but CALL, before rules are applied. Fails with 42501 if a privilege is missing.
     pub(super) fn new(
         frame: &CallFrame<'_>,
         parsed: &ParsedStatement,
         mut analyzer: Analyzer<'_>,
         is_dynamic: bool,
+        rewrite: impl FnOnce(&mut Query),
     ) -> Result<Self> {
         let (query, outputs) = match parsed.node() {
             Node::CallStmt(call) => {
                 let (call, outputs) = analyzer.procedure_call(call)?;
                 (analyzer.call_query(call)?, outputs)
             }
-            node => (analyzer.statement(node)?, Vec::new()),
+            node => {
+                let mut query = analyzer.statement(node)?;
+                rewrite(&mut query);
+                (query, Vec::new())
+            }
         };
         let parameter_number = |argument: &Expr| if let ExprKind::Param(number) = argument.kind { number } else { 0 };
         let call_outputs =
@@ -184,7 +191,7 @@ pub(super) struct BoundQuery {
     integer_expr: Option<IntegerExpr>,
     /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
     pub literal: Option<(String, OnceCell<TypedValue>)>,
-    /// If the expression appends to the array in a variable: that variable, and the new element.
+    /// If the expression appends to the array in a variable: that variable, and the new element or array.
     pub append: Option<(VariableId, Scalar)>,
     /// The generation of the catalog view in which the query was last found to be valid.
     checked_view_generation: Cell<u64>,
@@ -255,30 +262,33 @@ impl BoundQuery {
     }
 }
 
-/// If `expr` appends an element to the array in a variable, returns that variable and the element.
+/// If `expr` appends an element or an array to the array in a variable, returns that variable and what is appended.
 fn as_array_append(expr: &Expr) -> Option<(VariableId, Scalar)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
-    if overrides::original_oid(call.oid) != ARRAY_APPEND_OID {
-        return None;
-    }
+    let appended_type = match overrides::original_oid(call.oid) {
+        ARRAY_APPEND_OID => data_type::element(expr.ty),
+        ARRAY_CAT_OID => expr.ty,
+        _ => return None,
+    };
 
-    let [array, element] = &call.args[..] else { return None };
-    let has_exact_types = array.ty == expr.ty && element.ty == data_type::element(expr.ty);
+    let [array, appended] = &call.args[..] else { return None };
+    let has_exact_types = array.ty == expr.ty && appended.ty == appended_type;
     if !has_exact_types {
         return None;
     }
-    Some((eval::as_column(array)?.index(), Scalar::new(element.clone())))
+    Some((eval::as_column(array)?.index(), Scalar::new(appended.clone())))
 }
 
 /// Makes an expression read the variables themselves instead of its parameters.
-fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
+pub(super) fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
-        // A whole variable is read as a register. A field poses as a subplan, whose callback looks it up by name.
-        expr.kind = match parameter.field {
-            Some(_) => eval::subplan(SubplanId(number as u32 - 1), expr.ty, -1).kind,
-            None => eval::column(ColumnId(parameter.variable as u32), expr.ty, -1).kind,
+        // A whole variable is read as a register. A part of one poses as a subplan, whose callback looks it up.
+        expr.kind = if parameter.field.is_some() || parameter.element_read.is_some() {
+            eval::subplan(SubplanId(number as u32 - 1), expr.ty, -1).kind
+        } else {
+            eval::column(ColumnId(parameter.variable as u32), expr.ty, -1).kind
         };
         true
     });
@@ -294,7 +304,17 @@ struct ExpressionInputs<'a, 'b> {
 
 impl Environment for ExpressionInputs<'_, '_> {
     fn registers(&self) -> &[Value] {
-        &self.call.variable_values
+        // The variables are not in one slice. Only aggregates need that, and a simple expression has none.
+        &[]
+    }
+    fn register(&self, position: usize) -> Option<&Value> {
+        self.call.variable_values.get(position)
+    }
+    fn register_index(&self, position: usize) -> Option<&JsonbIndex> {
+        self.call.variable_values.jsonb_index(position)
+    }
+    fn stored_subplan(&self, id: SubplanId) -> Option<Operand<'_>> {
+        self.binding.unchanged_field(id.index(), self.call)
     }
     fn parameters(&self) -> &[Value] {
         &[]
@@ -506,7 +526,13 @@ impl FunctionCall<'_, '_> {
         let binder = VariableBinder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
         let is_dynamic = false;
-        let query = AnalysedQuery::new(self.frame, parsed, analyzer, is_dynamic)?;
+        let query = AnalysedQuery::new(self.frame, parsed, analyzer, is_dynamic, |query| {
+            // A simple expression reads the variables in place anyway.
+            if sql.mode == SqlMode::Statement || !tree::is_select_list(query) {
+                self.frame.runtime().activate();
+                element_reads::hoist(query, &mut binder.binding.borrow_mut());
+            }
+        })?;
         let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
 
         // An assigned string constant is kept as text, to be read later as the target's type.
@@ -521,13 +547,18 @@ impl FunctionCall<'_, '_> {
         self.bound_query(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
     }
 
+    /// Evaluates a result of [`params_to_variables`].
+    #[inline]
+    pub(super) fn eval_on_variables(&self, expression: &Scalar, binding: &VariableBinding) -> Result<Value> {
+        let runtime = self.frame.runtime();
+        expression.eval(&mut ExpressionInputs { call: self, binding, runtime: &runtime })
+    }
+
     /// Evaluates a simple expression of `bound`.
     #[inline]
     pub(super) fn eval_simple_expression(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
-        let runtime = self.frame.runtime();
         bound.query.statements().for_each(register_user_types);
-        let value =
-            expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
+        let value = self.eval_on_variables(expression, &bound.binding)?;
 
         // A function in the expression may have changed the catalog, the user or the search path.
         if bound.query.has_effects {

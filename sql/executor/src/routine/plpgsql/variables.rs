@@ -14,7 +14,7 @@ use plpgsql::{
 
 use super::{
     FunctionCall,
-    query::{BoundQuery, is_object_id_type, with_sql_error_context},
+    query::{ARRAY_CAT_OID, BoundQuery, is_object_id_type, with_sql_error_context},
     syntax::report_to_error,
     types::{RowShape, TypedValue, cast, read_literal},
 };
@@ -41,14 +41,27 @@ fn to_array_element(value: Value) -> Option<Value> {
     Some(value).filter(|value| !value.is_null())
 }
 
-/// Appends an element to an array of one dimension. Returns the element if the array has another form or is full.
-fn append_element(array: &mut Array<Value>, element: Value) -> Option<Value> {
-    match &mut array.dims[..] {
-        [ArrayDim { len, lower }] if lower.checked_add(*len).is_some_and(|end| end < i32::MAX) => *len += 1,
-        _ => return Some(element),
+/// Appends `elements` to an array of one dimension. Returns `false`, and leaves both as they are, if the array has
+/// another form or would end beyond the highest subscript.
+fn append_elements(array: &mut Array<Value>, elements: &mut Vec<Option<Value>>) -> bool {
+    let [ArrayDim { len, lower }] = &mut array.dims[..] else { return false };
+    let new_len = i32::try_from(elements.len()).ok().and_then(|count| len.checked_add(count));
+    let Some(new_len) = new_len.filter(|new_len| lower.checked_add(*new_len).is_some()) else { return false };
+
+    *len = new_len;
+    array.values.append(elements);
+    true
+}
+
+/// Returns the position in `array.values` of the element at `subscripts`; `None` if the array has no such element.
+fn element_offset(array: &Array<Value>, subscripts: &[i32]) -> Option<usize> {
+    if array.dims.len() != subscripts.len() {
+        return None;
     }
-    array.values.push(to_array_element(element));
-    None
+    array.dims.iter().zip(subscripts).try_fold(0, |offset, (dimension, subscript)| {
+        let step = subscript.checked_sub(dimension.lower).filter(|step| (0..dimension.len).contains(step))?;
+        Some(offset * dimension.len as usize + step as usize)
+    })
 }
 
 impl FunctionCall<'_, '_> {
@@ -188,7 +201,21 @@ impl FunctionCall<'_, '_> {
             {
                 let index = self.eval_subscript(index)?;
                 let value = cast(self.frame, new, element_type, type_mod)?;
-                self.assign_array_element(id, index, value)
+                self.assign_array_element(id, &[index], value)
+            }
+            [Step::Subscripts(subscripts), rest @ ..]
+                if !is_domain && element_type != 0 && subscripts.iter().all(|subscript| !subscript.is_slice) =>
+            {
+                let indexes = subscripts.iter().filter_map(|subscript| subscript.upper.as_ref());
+                let indexes = indexes.map(|index| self.eval_subscript(index)).collect::<Result<Vec<_>>>()?;
+                let old = match &self.variable_values[id] {
+                    Value::Array(array) => element_offset(array, &indexes).and_then(|at| array.values[at].clone()),
+                    _ => None,
+                };
+
+                let old = TypedValue { value: old.unwrap_or(Value::Null), oid: element_type, type_mod };
+                let value = self.replace_at_path(old, None, rest, new)?;
+                self.assign_array_element(id, &indexes, value)
             }
             path => {
                 // An unassigned record or an unknown field is reported with the variable's name.
@@ -205,27 +232,48 @@ impl FunctionCall<'_, '_> {
         }
     }
 
-    /// Assigns the element `index` of the array in a variable. That happens in place for an existing element of a
-    /// one-dimensional array, and for the one just after its end.
-    fn assign_array_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
-        if let Value::Array(array) = &mut self.variable_values[id]
-            && let [ArrayDim { len, lower }] = array.dims[..]
-            && let Ok(offset) = usize::try_from(i64::from(index) - i64::from(lower))
-        {
-            if let Some(element) = array.values.get_mut(offset) {
-                *element = to_array_element(value);
+    /// Assigns the element at `subscripts` of the array in a variable. That happens in place for an existing element,
+    /// and for the one just after the end of a one-dimensional array.
+    fn assign_array_element(&mut self, id: VariableId, subscripts: &[i32], value: Value) -> Result<()> {
+        let mut element = to_array_element(value);
+        if let Value::Array(array) = &mut self.variable_values[id] {
+            if let Some(offset) = element_offset(array, subscripts) {
+                array.values[offset] = element;
                 return Ok(());
             }
-            if offset == len as usize {
-                let Some(unappended_value) = append_element(array, value) else { return Ok(()) };
-                value = unappended_value;
+            if let ([ArrayDim { len, lower }], [index]) = (&array.dims[..], subscripts)
+                && lower.checked_add(*len) == Some(*index)
+            {
+                let mut elements = vec![element];
+                if append_elements(array, &mut elements) {
+                    return Ok(());
+                }
+                element = elements.pop().flatten();
             }
         }
 
         // Any other subscript changes the array's bounds or is an error, so it works on a copy.
         let array =
             if let Value::Array(array) = &self.variable_values[id] { Array::clone(array) } else { Array::empty() };
-        self.variable_values[id] = Value::Array(Box::new(array.set_element(&[index], to_array_element(value))?));
+        self.variable_values[id] = Value::Array(Box::new(array.set_element(subscripts, element)?));
+        Ok(())
+    }
+
+    /// Appends the array `tail` to the array in a variable, in place if both have one dimension.
+    fn append_array(&mut self, id: VariableId, mut tail: Value) -> Result<()> {
+        if let (Value::Array(array), Value::Array(tail)) = (&mut self.variable_values[id], &mut tail)
+            && tail.dims.len() <= 1
+            && append_elements(array, &mut tail.values)
+        {
+            return Ok(());
+        }
+
+        let (array_type, _) = self.variable_type(id);
+        let operands = [self.variable_values[id].clone(), tail];
+        let operands = Vec::from(operands.map(|value| Expr::new(ExprKind::Const(value), array_type)));
+        let concatenation = Scalar::new(Expr::call(ARRAY_CAT_OID, operands, array_type));
+        let array = concatenation.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))?;
+        self.variable_values[id] = array;
         Ok(())
     }
 
@@ -264,7 +312,7 @@ impl FunctionCall<'_, '_> {
         }
 
         // The shortcut for appending to the assigned array itself.
-        if let Some((array_variable, element)) = &bound.append
+        if let Some((array_variable, appended)) = &bound.append
             && *array_variable == id
             && target.path.is_empty()
             && declared.modifier < 0
@@ -272,8 +320,11 @@ impl FunctionCall<'_, '_> {
             && let [ArrayDim { len, lower }] = array.dims[..]
             && let Some(index) = lower.checked_add(len)
         {
-            let element = self.eval_simple_expression(element, &bound)?;
-            return self.assign_array_element(id, index, element);
+            let value = self.eval_simple_expression(appended, &bound)?;
+            if appended.expr().ty == self.variable_type(id).0 {
+                return self.append_array(id, value);
+            }
+            return self.assign_array_element(id, &[index], value);
         }
 
         let value = match bound.literal {

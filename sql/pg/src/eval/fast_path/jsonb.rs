@@ -69,24 +69,8 @@ fn write_string(text: &str, out: &mut String) {
 }
 
 /// Returns true if the text needs JSON escapes. The loop has no early exit, so that it can be vectorised.
-fn needs_escapes(text: &str) -> bool {
+pub(in crate::eval) fn needs_escapes(text: &str) -> bool {
     text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
-}
-
-/// The fast path of `jsonb -> text`. Returns `None` if the general implementation must handle the case.
-pub(super) fn object_field(document: &str, key: &str) -> Option<Value> {
-    Some(find_field(document, key)?.map_or(Value::Null, Value::text))
-}
-
-/// The fast path of `jsonb ->> text`. Returns `None` if the general implementation must handle the case.
-pub(super) fn object_field_text(document: &str, key: &str) -> Option<Value> {
-    match find_field(document, key)? {
-        None | Some("null") => Some(Value::Null),
-        Some(value) => match value.strip_prefix('"') {
-            Some(string) => string.strip_suffix('"').filter(|text| !text.contains('\\')).map(Value::text),
-            None => Some(Value::text(value)),
-        },
-    }
 }
 
 /// The fast path of `jsonb @> jsonb` for two objects. Returns `None` if the general implementation must handle the case.
@@ -129,8 +113,8 @@ fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
     Some(None)
 }
 
-/// Splits off the first key or value from `text`, which is the inside of a JSON object. Returns it and the rest.
-fn split_value(text: &str) -> Option<(&str, &str)> {
+/// Splits off the first key or value from `text`, which is the inside of an object or array. Returns it and the rest.
+pub(in crate::eval) fn split_value(text: &str) -> Option<(&str, &str)> {
     let mut bytes = text.bytes().enumerate();
     let mut depth = 0_isize;
     let mut in_string = false;
@@ -139,7 +123,7 @@ fn split_value(text: &str) -> Option<(&str, &str)> {
             b'"' => in_string = !in_string,
             b'\\' => _ = bytes.next(),
             _ if in_string => {}
-            b',' | b':' | b'}' if depth == 0 => return Some(text.split_at(at)),
+            b',' | b':' | b'}' | b']' if depth == 0 => return Some(text.split_at(at)),
             b'{' | b'[' => depth += 1,
             b'}' | b']' => depth -= 1,
             _ => {}

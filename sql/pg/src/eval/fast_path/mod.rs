@@ -63,28 +63,31 @@ fn for_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
         (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
         (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
         (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
-        (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::object_field(a.as_str()?, b.as_str()?),
-        (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::object_field_text(a.as_str()?, b.as_str()?),
         (oid::JSONB, "@>", oid::JSONB) => |a, b, _| jsonb::contains(a.as_str()?, b.as_str()?).map(Value::Bool),
         _ => return None,
     }))
 }
 
 fn for_function(function: &ProcRow) -> Option<FastPath> {
-    for_array_bound(function).or_else(|| for_unary_function(function))
+    for_part_of_value(function).or_else(|| for_unary_function(function))
 }
 
-/// The functions that return a bound of an array. Their kernels would get a copy of the array, which makes a loop like
-/// `WHILE n <= array_length(a, 1)` quadratic.
-fn for_array_bound(function: &ProcRow) -> Option<FastPath> {
+/// The functions that return a bound of an array or one byte. Their kernels would get a copy of the whole value, which
+/// makes a loop like `WHILE n <= array_length(a, 1)` quadratic.
+fn for_part_of_value(function: &ProcRow) -> Option<FastPath> {
     fn bound(array: &Value, number: &Value, bound_of: fn(&ArrayDim) -> i32) -> Option<Value> {
         let Value::Array(array) = array else { return None };
-        array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(bound_of(dimension)))
+        let dimension = array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?);
+        Some(dimension.map_or(Value::Null, |dimension| Value::Int4(bound_of(dimension))))
     }
     Some(FastPath::Binary(match function.name {
         "array_length" => |a, b, _| bound(a, b, |dimension| dimension.len),
         "array_lower" => |a, b, _| bound(a, b, |dimension| dimension.lower),
         "array_upper" => |a, b, _| bound(a, b, |dimension| dimension.lower + (dimension.len - 1)),
+        "get_byte" => |a, b, _| {
+            let Value::Bytea(bytes) = a else { return None };
+            bytes.get(usize::try_from(b.as_i64()?).ok()?).map(|byte| Value::Int4(i32::from(*byte)))
+        },
         _ => return None,
     }))
 }

@@ -1,0 +1,142 @@
+//! Finds the members of the arrays and objects in a `jsonb` value's normalised text: `{"a": 1, "b": [2, 3]}`.
+//!
+//! A search scans the container up to the member. If a large value is searched again and again, the positions of each
+//! searched container's members are stored instead.
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU32, Ordering},
+    },
+};
+
+use crate::eval::fast_path::jsonb::split_value;
+
+/// A container with a shorter text is always scanned.
+const MIN_INDEXED_BYTES: usize = 256;
+/// The number of searches of large containers before the first is indexed. A row's few fields need no index.
+const SCANS_BEFORE_INDEXING: u32 = 8;
+/// The length of `, ` between members, and of `: ` after a key.
+const SEPARATOR_BYTES: usize = 2;
+
+/// The member positions of the `jsonb` containers in values that do not change meanwhile. It is filled as they are read.
+#[derive(Default)]
+pub struct JsonbIndex {
+    scan_count: AtomicU32,
+    /// The members of each container, by the address of its text. Those of an object are sorted by key.
+    containers: Mutex<BTreeMap<usize, Vec<Member>>>,
+}
+
+impl JsonbIndex {
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        if *self.scan_count.get_mut() > 0 {
+            *self = JsonbIndex::default();
+        }
+    }
+}
+
+/// An element of an array or a field of an object, by its byte offsets in the container's text.
+struct Member {
+    /// The key without its quotes. Empty in an array.
+    key: Range<usize>,
+    value: Range<usize>,
+}
+
+/// The text of a `jsonb` value, or of a part of one.
+#[derive(Clone, Copy)]
+pub(super) struct JsonbText<'a> {
+    pub text: &'a str,
+    pub index: Option<&'a JsonbIndex>,
+}
+
+impl JsonbText<'_> {
+    pub fn is_array(self) -> bool {
+        self.text.starts_with('[')
+    }
+
+    pub fn is_object(self) -> bool {
+        self.text.starts_with('{')
+    }
+
+    /// Returns the number of members of a container.
+    pub fn member_count(self) -> usize {
+        self.with_indexed_members(<[Member]>::len).unwrap_or_else(|| self.scan().count())
+    }
+
+    /// Returns the byte range of an array's element. A negative `position` counts from the end.
+    pub fn element(self, position: i64) -> Option<Range<usize>> {
+        let distance = usize::try_from(position.unsigned_abs()).ok()?;
+        let position = if position < 0 { self.member_count().checked_sub(distance)? } else { distance };
+        self.with_indexed_members(|members| Some(members.get(position)?.value.clone()))
+            .unwrap_or_else(|| Some(self.scan().nth(position)?.value))
+    }
+
+    /// Returns the byte range of the value of an object's field. `key` has JSON's escapes, but no quotes.
+    pub fn field(self, key: &str) -> Option<Range<usize>> {
+        let search = |members: &[Member]| {
+            let position = members.binary_search_by(|member| self.text[member.key.clone()].cmp(key)).ok()?;
+            Some(members[position].value.clone())
+        };
+        self.with_indexed_members(search)
+            .unwrap_or_else(|| Some(self.scan().find(|member| self.text[member.key.clone()] == *key)?.value))
+    }
+
+    /// Returns whether `key` is a key of this object, a string in this array, or this string. `key` is as for
+    /// [`Self::field`].
+    pub fn has_key(self, key: &str) -> bool {
+        let is_key = |text: &str| text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) == Some(key);
+        if self.is_object() {
+            self.field(key).is_some()
+        } else if self.is_array() {
+            self.with_indexed_members(|members| members.iter().any(|member| is_key(&self.text[member.value.clone()])))
+                .unwrap_or_else(|| self.scan().any(|member| is_key(&self.text[member.value])))
+        } else {
+            is_key(self.text)
+        }
+    }
+
+    /// Lends the members of a container to `search`. Returns `None` if the container is to be scanned instead.
+    fn with_indexed_members<T>(self, search: impl FnOnce(&[Member]) -> T) -> Option<T> {
+        let index = self.index.filter(|_| self.text.len() >= MIN_INDEXED_BYTES)?;
+        if index.scan_count.load(Ordering::Relaxed) < SCANS_BEFORE_INDEXING {
+            index.scan_count.fetch_add(1, Ordering::Relaxed);
+            return None;
+        }
+
+        let mut containers = index.containers.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = containers.entry(self.text.as_ptr().addr()).or_insert_with(|| {
+            let mut members = Vec::from_iter(self.scan());
+            if self.is_object() {
+                members.sort_unstable_by_key(|member| &self.text[member.key.clone()]);
+            }
+            members
+        });
+        Some(search(members))
+    }
+
+    /// Returns the members of a container in the order of its text.
+    fn scan(self) -> impl Iterator<Item = Member> {
+        let mut start = 1;
+        std::iter::from_fn(move || {
+            let mut key = start..start;
+            if self.is_object() {
+                let quoted_key = self.token_at(start)?;
+                key = quoted_key.start + 1..quoted_key.end - 1;
+                start = quoted_key.end + SEPARATOR_BYTES;
+            }
+
+            let value = self.token_at(start)?;
+            start = value.end + SEPARATOR_BYTES;
+            Some(Member { key, value })
+        })
+    }
+
+    /// Returns the byte range of the key or value at `start`; `None` at the container's end.
+    fn token_at(self, start: usize) -> Option<Range<usize>> {
+        let (token, _) = split_value(self.text.get(start..)?)?;
+        (!token.is_empty()).then_some(start..start + token.len())
+    }
+}
