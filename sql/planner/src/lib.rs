@@ -11,12 +11,15 @@
 //! - `upper` plans the operations above the joins: grouping, windows, set operations, ORDER BY and LIMIT. `modify`
 //!   plans writes and row locks.
 //! - `columnar` offers large read-only blocks to the columnar engine.
+//! - `advice` has the `enable_…` settings and plan advice, and `constraints` tells which nodes go against them.
 //! - `finalize` numbers the nodes, and finds the registers that pass between them.
 
 pub mod access;
+pub mod advice;
 mod bind;
 mod columnar;
 mod columns;
+pub mod constraints;
 pub mod cost;
 pub mod explain;
 mod expression;

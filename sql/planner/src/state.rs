@@ -11,6 +11,8 @@ use table::{statistics::TableStatistics, virtual_columns::VirtualColumns};
 
 use crate::{
     access::AccessCatalog,
+    advice::{Steering, Target},
+    constraints::PlanConstraints,
     cost::Estimator,
     logical::{DerivedPath, DerivedTable, SubLink},
     plan::{ColumnId, ColumnarEngine, ColumnarMode, CtePlan, PlanColumn},
@@ -41,6 +43,8 @@ pub struct PlanRequest<'a> {
     pub columnar: Option<(&'a Arc<dyn ColumnarEngine>, ColumnarMode)>,
     /// The number of rows after which the caller will probably stop; `None` if it reads all.
     pub wanted_rows: Option<f64>,
+    /// The `enable_…` settings and the plan advice.
+    pub steering: &'a Steering,
 }
 
 /// The planner's state for one statement.
@@ -61,6 +65,8 @@ pub(crate) struct PlannerState<'a> {
     pub columnar_refusals: std::cell::RefCell<Vec<crate::plan::ColumnarRefusal>>,
     /// How often each table alias has been used.
     alias_counts: BTreeMap<String, usize>,
+    /// The FROM items that have been bound so far.
+    targets: Vec<Target>,
 }
 
 impl<'a> PlannerState<'a> {
@@ -75,6 +81,7 @@ impl<'a> PlannerState<'a> {
             ctes: Default::default(),
             columnar_refusals: Default::default(),
             alias_counts: Default::default(),
+            targets: Vec::new(),
         }
     }
 
@@ -109,6 +116,14 @@ impl<'a> PlannerState<'a> {
         let label = Arc::<str>::from(alias.as_str());
         columns.for_each(|column| self.columns[column.index()].relation.clone_from(&label));
         alias
+    }
+
+    /// Returns the name by which advice refers to the next FROM item with this alias.
+    pub fn new_target(&mut self, alias: &str) -> Target {
+        let namesake = self.targets.iter().rfind(|target| *target.alias == *alias);
+        let target = Target { alias: alias.into(), occurrence: namesake.map_or(1, |target| target.occurrence + 1) };
+        self.targets.push(target.clone());
+        target
     }
 
     /// Returns an expression that reads `column` from its register (its value slot at run time).
@@ -175,6 +190,10 @@ impl AccessCatalog for PlannerState<'_> {
 
     fn new_column(&mut self, type_oid: u32) -> ColumnId {
         PlannerState::new_column(self, type_oid)
+    }
+
+    fn constraints(&self) -> PlanConstraints<'_> {
+        PlanConstraints { steering: self.request.steering, catalog: self.request.catalog }
     }
 
     fn estimator(&self) -> &Estimator {

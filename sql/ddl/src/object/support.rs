@@ -17,7 +17,7 @@ use pg::{
     oids, quoted,
     tree::Expr,
 };
-use planner::PlanRequest;
+use planner::{PlanRequest, advice::Steering};
 
 /// Fails with the 0A000 that a use of a new definition would give. Other errors are left to the use, as in PostgreSQL:
 /// a privilege or an index may come later.
@@ -144,6 +144,7 @@ impl Checker<'_> {
             statistics: &|_| None,
             columnar: None,
             wanted_rows: None,
+steering: &Steering::default(),
         })?;
         Ok(support::check_query(statement.query(), &runtime)?)
     }

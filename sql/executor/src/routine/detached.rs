@@ -11,7 +11,7 @@ use catalog::{
     types::FormatSettings,
 };
 use pg::{Result, Rows, Runtime, Statement, Value, parsed::not_yet};
-use planner::{PlanRequest, plan::SystemScan};
+use planner::{PlanRequest, advice::Steering, plan::SystemScan};
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
@@ -50,6 +50,7 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
         statistics: &|_| None,
         columnar: None,
         wanted_rows: None,
+steering: &Steering::default(),
     });
     let plan = Arc::new(plan.map_err(outside)?);
 

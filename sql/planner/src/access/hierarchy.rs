@@ -29,6 +29,7 @@ use super::{
     scan::{StoredTable, extended_estimate},
 };
 use crate::{
+    advice::{PlanMethod, Target},
     cost,
     plan::{
         Append, Branch, Estimate, Node, NodeKind, Project, Pruning, PruningStep, Scalar, ScanColumn, Sort, SortKey,
@@ -113,6 +114,11 @@ impl TablePlanner {
         Ok(TablePlanner { shared_properties: hierarchy, root })
     }
 
+    /// Returns the table's name in plan advice.
+    pub fn target(&self) -> &Target {
+        &self.shared_properties.relation.target
+    }
+
     /// Returns whether at most one row satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         matches!(&self.root, InheritanceNode::Stored(table) if table.is_unique_for(predicates))
@@ -191,12 +197,13 @@ impl SharedScanProperties {
     ) -> SqlResult<Path> {
         let Partitions { bounds, keys, members } = partitions;
 
+        let prunes = !catalog.constraints().steering.disables(PlanMethod::PartitionPruning);
         let conditions = self
             .security_conditions
             .iter()
             .flatten()
             .chain(request.conditions)
-            .filter(|condition| !condition.is_volatile);
+            .filter(|condition| prunes && !condition.is_volatile);
         let reads_row = |expr: &Expr| {
             catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|column| column.0 == id))
         };

@@ -10,6 +10,7 @@
 //! Columns of other relations count as constants in a condition. So the inner side of a lookup join is planned like any
 //! other scan.
 
+mod alternatives;
 mod bounds;
 mod condition;
 mod ctid_bounds;

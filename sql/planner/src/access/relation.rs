@@ -7,6 +7,8 @@ use pg::{eval::SortOrder, tree::Expr};
 use table::statistics::TableStatistics;
 
 use crate::{
+    advice::Target,
+    constraints::PlanConstraints,
     cost::Estimator,
     plan::{ColumnId, DistanceKey, Node, ScanColumn, TableSample},
 };
@@ -30,6 +32,8 @@ pub trait AccessCatalog {
     /// Returns whether scans may return several rows with the same unique key. That happens if the transaction has
     /// reused a key whose old row its snapshot still sees (see `table::dead_rows`).
     fn has_dead_rows(&self) -> bool;
+    /// Returns the settings and the advice that constrain the plan.
+    fn constraints(&self) -> PlanConstraints<'_>;
     /// The estimator that the whole statement shares.
     fn estimator(&self) -> &Estimator;
 }
@@ -41,6 +45,8 @@ pub struct TableRelation {
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
+    /// The relation's name in plan advice.
+    pub target: Target,
     /// Whether the statement says ONLY, so that the table's partitions and inheritance children are not read.
     pub only: bool,
     /// The registers (value slots) of the table's columns, possibly more than the statement reads. The scans of all

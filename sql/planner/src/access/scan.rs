@@ -25,7 +25,7 @@ use super::{
 use crate::{
     cost::{self, BYTE, ExtendedEstimate, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
     plan::{
-        Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, Node, NodeKind, Project, Scalar, Scan, ScanColumn,
+        Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, NearestScan, Node, NodeKind, Project, Scalar, Scan, ScanColumn,
         Sort, SortKey,
     },
     predicate::{Predicate, has_parameter, operands},
@@ -58,27 +58,36 @@ pub(super) struct StoredTable {
 }
 
 /// Chooses the cheapest way to scan one table, for one set of conditions and one wanted sort order.
+#[derive(Clone)]
 pub(super) struct ScanPlanner<'a> {
     pub table: &'a StoredTable,
     pub catalog: &'a dyn AccessCatalog,
-    request: PathRequest<'a>,
+    pub request: PathRequest<'a>,
     /// All conditions, in the order in which they are tested.
-    conditions: Vec<&'a Condition>,
+    pub conditions: Vec<&'a Condition>,
     /// The conditions that an index may enforce.
     pub clauses: Vec<IndexClause<'a>>,
     /// The estimated number of rows that satisfy all conditions.
-    rows: f64,
+    pub rows: f64,
     /// The result of [`ScanPlanner::rows_for`] for all conditions, if it was computed.
-    rows_for_all: Option<f64>,
+    pub rows_for_all: Option<f64>,
     /// Whether estimates may use the table's sample. Not under row security, where they could reveal hidden rows.
-    may_sample: bool,
+    pub may_sample: bool,
+    /// Whether a scan skips fetching the rows if its index has all needed columns.
+    pub allows_index_only: bool,
 }
 
-struct ScanCandidate<'a> {
-    access: Access,
+pub(super) struct ScanCandidate<'a> {
+    pub access: Access,
     filter: Vec<&'a Condition>,
-    estimate: Estimate,
-    order: IndexOrder,
+    pub estimate: Estimate,
+    pub order: IndexOrder,
+}
+
+impl ScanCandidate<'_> {
+    pub fn is_single_row(&self) -> bool {
+        matches!(&self.access, Access::Index(scan) if scan.bounds.is_single_row())
+    }
 }
 
 impl StoredTable {
@@ -134,6 +143,7 @@ impl StoredTable {
         let mut best = planner.cheapest_scan(indexes);
         if relation.sample.is_none() {
             best = planner.restore_table_order(planner.try_vector_scan(best));
+            best = planner.avoid_disabled_scan(best, &relation.target);
         }
 
         let ScanCandidate { mut access, filter, mut estimate, order } = best;
@@ -141,6 +151,7 @@ impl StoredTable {
         let scan = Scan {
             table: Arc::clone(&self.table),
             alias: relation.alias.clone(),
+            target: relation.target.clone(),
             columns: planner.needed_columns(&filter).collect(),
             depends_on_values: planner.needs_parameter_values(&access),
             filter: planner.filter_of(&mut access, &filter),
@@ -231,6 +242,7 @@ impl<'a> ScanPlanner<'a> {
             rows: 1.0,
             rows_for_all: None,
             may_sample: false,
+            allows_index_only: true,
         };
         if !table.is_unique_for(&this.predicates()) {
             this.may_sample = security.is_empty();
@@ -346,10 +358,8 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the cheapest scan over `indexes`, whose first element must be the primary key.
     fn cheapest_scan(&self, indexes: &[Index]) -> ScanCandidate<'a> {
-        let is_single_row =
-            |candidate: &ScanCandidate| matches!(&candidate.access, Access::Index(scan) if scan.bounds.is_single_row());
         let primary = self.index_scan(&indexes[0], IndexMatch::new(&indexes[0], &self.clauses));
-        if is_single_row(&primary) {
+        if primary.is_single_row() {
             return primary;
         }
 
@@ -357,13 +367,13 @@ impl<'a> ScanPlanner<'a> {
         let rank = |candidate: &ScanCandidate| {
             let cost = self.request.goal.cost(candidate.estimate, candidate.order.keys, self.catalog.estimator());
             let cost = if self.is_preferred_to_primary(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost };
-            (!is_single_row(candidate), cost)
+            (!candidate.is_single_row(), cost)
         };
         let better =
             |best: ScanCandidate<'a>, other: ScanCandidate<'a>| if rank(&other) < rank(&best) { other } else { best };
 
         let best = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).reduce(&better);
-        if best.as_ref().is_some_and(is_single_row) {
+        if best.as_ref().is_some_and(ScanCandidate::is_single_row) {
             return best.unwrap_or(primary);
         }
 
@@ -383,7 +393,10 @@ impl<'a> ScanPlanner<'a> {
         if exact_cost <= cost::for_rows(estimate, goal.rows) {
             return exact;
         }
+        self.nearest_candidate(scan, estimate)
+    }
 
+    pub fn nearest_candidate(&self, scan: NearestScan, estimate: Estimate) -> ScanCandidate<'a> {
         let order = IndexOrder { keys: 1, kept_characters: None };
         ScanCandidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
     }
@@ -430,7 +443,7 @@ impl<'a> ScanPlanner<'a> {
         }
     }
 
-    fn secondary_scan(&self, index: &Index) -> Option<ScanCandidate<'a>> {
+    pub fn secondary_scan(&self, index: &Index) -> Option<ScanCandidate<'a>> {
         if !self.has_all_rows(index.predicate.as_ref(), &[]) {
             return None;
         }
@@ -454,7 +467,7 @@ impl<'a> ScanPlanner<'a> {
         (is_narrow || is_compact || skips || candidate.order.keys > 0).then_some(candidate)
     }
 
-    fn index_scan(&self, index: &Index, mut index_match: IndexMatch) -> ScanCandidate<'a> {
+    pub fn index_scan(&self, index: &Index, mut index_match: IndexMatch) -> ScanCandidate<'a> {
         let is_enforced = |condition: &Condition| {
             let follows = |predicate: &Expr| implies(&[predicate], condition.expr(), &|expr| self.reads_row(expr));
             contains_by_address(&index_match.enforced, condition.expr())
@@ -463,7 +476,8 @@ impl<'a> ScanPlanner<'a> {
         let filter = Vec::from_iter(
             self.conditions.iter().copied().filter(|condition| index.needs_recheck() || !is_enforced(condition)),
         );
-        let is_index_only = index.codec.is_some()
+        let is_index_only = self.allows_index_only
+            && index.codec.is_some()
             && !index.needs_recheck()
             && self.needed_columns(&filter).all(|(_, column)| index.covers(column));
 
@@ -525,7 +539,7 @@ impl<'a> ScanPlanner<'a> {
         }
     }
 
-    fn key_set_scan(&self) -> Option<ScanCandidate<'a>> {
+    pub fn key_set_scan(&self) -> Option<ScanCandidate<'a>> {
         let set = self.cheapest_key_set()?;
         let tests = self.conditions.iter().map(|condition| condition.cost).sum::<f64>();
         let startup = 2.0 * ROUND_TRIP + set.cost;

@@ -109,6 +109,7 @@ impl Binder<'_, '_> {
         let scan = NodeKind::CteScan(CteScan { alias: relation.name.clone(), cte, columns: columns.clone() });
         let relation = DerivedRelation {
             source: DerivedSource::Node(Node::new(scan, estimate)),
+            target: None,
             columns: columns.clone(),
             outer_columns: plan.outer_columns.clone(),
             is_volatile: finalize::varies_by_outer_row(&plan.root),

@@ -19,12 +19,14 @@ impl Binder<'_, '_> {
     pub(super) fn bind_subquery(
         &mut self,
         block: QueryBlock,
+        alias: &str,
         position: OuterJoinContext,
         is_locked: bool,
     ) -> (JoinTree, Vec<Expr>) {
         let mut values = self.column_exprs(&block.output);
         if !self.is_simple_subquery(&block, is_locked) || !self.keeps_lateral_refs_valid(&block, position) {
-            return (self.add_derived_relation(DerivedTable::Block(block)), values);
+            let tree = self.add_derived_relation(DerivedTable::Block(block));
+            return (self.with_target(tree, alias), values);
         }
 
         // On the nullable side of an outer join, a pulled-up expression must still be NULL where the join finds no
@@ -39,7 +41,7 @@ impl Binder<'_, '_> {
         }
 
         self.level.row_marks.extend(block.row_marks);
-        (with_placeholders(block.tree, placeholders), values)
+        (with_placeholders(self.with_target(block.tree, alias), placeholders), values)
     }
 
     fn is_simple_subquery(&self, block: &QueryBlock, is_locked: bool) -> bool {

@@ -49,8 +49,8 @@ impl Binder<'_, '_> {
         let source = self.bind_source(relation)?;
         let origin = if let Some(NonTableSource::Block(block)) = &source { block.origin.clone() } else { None };
         let (mut tree, values) = match source {
-            Some(NonTableSource::Block(block)) => self.bind_subquery(block, position, mark.is_some()),
-            Some(NonTableSource::Leaf(tree, columns)) => (tree, self.column_exprs(&columns)),
+            Some(NonTableSource::Block(block)) => self.bind_subquery(block, &relation.name, position, mark.is_some()),
+            Some(NonTableSource::Leaf(tree, columns)) => (self.with_target(tree, &relation.name), self.column_exprs(&columns)),
             None => {
                 let (mut tree, mut scope) = match self.state.readable_table(relation.oid) {
                     Some(table) if !pg::oids::is_system(relation.oid) => self.bind_stored_table(relation, table)?,
@@ -163,7 +163,8 @@ impl Binder<'_, '_> {
         }
 
         let alias = self.state.unique_alias(&relation.name, columns.iter().map(|(register, _)| *register));
-        let table = TableRelation { table, alias, only: relation.only, columns, security: Vec::new(), sample };
+        let target = self.state.new_target(&relation.name);
+        let table = TableRelation { table, alias, target, only: relation.only, columns, security: Vec::new(), sample };
         scope.table = Some(table.clone());
         Ok((JoinTree::Table(table), scope))
     }
@@ -210,9 +211,10 @@ impl Binder<'_, '_> {
         }
 
         let alias = relation.name.clone();
+        let target = self.state.new_target(&alias);
         let columns = registers.into_iter().zip(names).collect();
         let is_through_view = relation.permissions.check_as.is_some();
-        let scan = SystemScan { relation: system, is_through_view, alias, columns, key: None, filter: Vec::new() };
+        let scan = SystemScan { relation: system, is_through_view, alias, target, columns, key: None, filter: Vec::new() };
         Ok((JoinTree::System(scan), scope))
     }
 
@@ -230,6 +232,16 @@ impl Binder<'_, '_> {
         columns.iter().map(|column| self.state.column_expr(*column)).collect()
     }
 
+    /// Lets advice refer to `tree` by `alias`, if it is a derived relation that has no such name yet.
+    pub(super) fn with_target(&mut self, mut tree: JoinTree, alias: &str) -> JoinTree {
+        if let JoinTree::Derived(relation) = &mut tree
+            && relation.target.is_none()
+        {
+            relation.target = Some(self.state.new_target(alias));
+        }
+        tree
+    }
+
     /// Registers a relation that is planned separately, and returns its leaf for the join tree.
     pub(super) fn add_derived_relation(&mut self, derived: DerivedTable) -> JoinTree {
         let mut usage = self.usage();
@@ -237,6 +249,7 @@ impl Binder<'_, '_> {
 
         let relation = DerivedRelation {
             source: DerivedSource::Subquery { id: self.state.derived.len(), pushable: Vec::new() },
+            target: None,
             columns: derived.columns().to_vec(),
             outer_columns: usage.outer_columns(),
             is_volatile: usage.is_volatile,

@@ -89,8 +89,8 @@ impl Binder<'_, '_> {
         };
 
         let output = block.output.clone();
-        let (tree, values) =
-            self.bind_subquery(block, OuterJoinContext { is_nullable: false, reach: self.next_column() }, false);
+        let position = OuterJoinContext { is_nullable: false, reach: self.next_column() };
+        let (tree, values) = self.bind_subquery(block, "any_subquery", position, false);
         substitute(&mut test, &output.into_iter().zip(values).collect::<Assignments>());
         (tree, vec![test])
     }

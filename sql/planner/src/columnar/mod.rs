@@ -9,6 +9,7 @@
 
 mod block;
 mod row_order;
+mod steering;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
@@ -76,6 +77,7 @@ pub(crate) fn choose_engine(
     query: impl FnOnce() -> Option<Query>,
 ) -> Option<Node> {
     let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;
+    let mode = steering::steered_mode(state, mode, row_plan)?;
 
     let rows = row_plan.estimate;
     let share = offer.wanted_rows.map_or(1.0, |wanted_rows| (wanted_rows / rows.rows).min(1.0));

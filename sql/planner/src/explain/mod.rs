@@ -7,6 +7,7 @@
 
 mod expression;
 mod nodes;
+mod outline;
 mod scans;
 mod structured;
 mod text;
@@ -14,6 +15,7 @@ mod tree;
 
 use std::time::Duration;
 
+pub use outline::outline;
 pub use pg::explain::{Format, Options};
 pub use tree::PlanExplainer;
 
@@ -34,6 +36,8 @@ pub enum Property {
     List(Vec<String>),
     /// Strings that FORMAT TEXT shows as lines, without the key.
     Lines(Vec<String>),
+    /// Strings that FORMAT TEXT shows as indented lines below the key. The other formats show them as one text.
+    Paragraph(Vec<String>),
     /// Names with their values, which FORMAT TEXT shows on one line, and only if there are any.
     Pairs(Vec<(&'static str, String)>),
 }
@@ -95,6 +99,7 @@ impl Property {
             Property::Bool(truth) => truth.to_string(),
             Property::Time(time) => format!("{:.3}", time.as_secs_f64() * 1000.0),
             Property::List(items) | Property::Lines(items) => items.join(", "),
+            Property::Paragraph(lines) => lines.join("\n"),
             Property::Pairs(pairs) => {
                 Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name} = '{value}'"))).join(", ")
             }

@@ -8,7 +8,7 @@ use super::{
     scans::with_target,
     tree::{TreeBuilder, filter_label},
 };
-use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict};
+use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict, Sort};
 
 impl TreeBuilder<'_> {
     /// Returns a node's title and properties, without its children, estimates and metrics.
@@ -40,7 +40,7 @@ impl TreeBuilder<'_> {
             NodeKind::Columnar(_) => new("Columnar"),
             NodeKind::ProjectSet(_) => new("ProjectSet"),
             NodeKind::Limit(_) => new("Limit"),
-            NodeKind::Sort(sort) => new(if sort.presorted > 0 { "Incremental Sort" } else { "Sort" })
+            NodeKind::Sort(sort) => new(sort_title(sort))
                 .with_property("Sort Key", writer.sort_keys(&sort.keys))
                 .with_property("Presorted Key", writer.group_keys(&sort.keys[..sort.presorted])),
             NodeKind::Distinct(distinct) if distinct.is_sorted => new("Unique"),
@@ -92,13 +92,8 @@ impl TreeBuilder<'_> {
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
-        let explain_node = if aggregate.keys.is_empty() {
-            aggregate_node("Aggregate", "Plain")
-        } else if aggregate.is_sorted {
-            aggregate_node("GroupAggregate", "Sorted")
-        } else {
-            aggregate_node("HashAggregate", "Hashed")
-        };
+        let (title, strategy) = aggregate_title(aggregate);
+        let explain_node = aggregate_node(title, strategy);
 
         let sets = aggregate.grouping_sets.iter().flat_map(|all| &all.sets);
         let sets = sets.map(|set| {
@@ -135,16 +130,34 @@ impl TreeBuilder<'_> {
     }
 }
 
+pub(super) fn sort_title(sort: &Sort) -> &'static str {
+    if sort.presorted > 0 { "Incremental Sort" } else { "Sort" }
+}
+
+/// Returns the title of an aggregation, and its strategy.
+pub(super) fn aggregate_title(aggregate: &Aggregate) -> (&'static str, &'static str) {
+    if aggregate.keys.is_empty() {
+        ("Aggregate", "Plain")
+    } else if aggregate.is_sorted {
+        ("GroupAggregate", "Sorted")
+    } else {
+        ("HashAggregate", "Hashed")
+    }
+}
+
 fn aggregate_node(title: &str, strategy: &str) -> ExplainNode {
     let mut explain_node = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
     explain_node.identity.push(("Partial Mode", "Simple".into()));
     explain_node
 }
 
-fn join_node(node_type: &str, join_type: JoinType) -> ExplainNode {
-    let title = match join_type {
+pub(super) fn join_title(node_type: &str, join_type: JoinType) -> String {
+    match join_type {
         JoinType::Inner => node_type.to_owned(),
         other => format!("{} {other:?} Join", node_type.strip_suffix(" Join").unwrap_or(node_type)),
-    };
-    ExplainNode::new(node_type).titled(title, "Join Type", &format!("{join_type:?}"))
+    }
+}
+
+fn join_node(node_type: &str, join_type: JoinType) -> ExplainNode {
+    ExplainNode::new(node_type).titled(join_title(node_type, join_type), "Join Type", &format!("{join_type:?}"))
 }

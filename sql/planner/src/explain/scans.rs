@@ -30,7 +30,7 @@ pub(super) fn with_target(
     node
 }
 
-fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
+pub(super) fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
     let name = bounds.index.as_ref().map(|index| &index.descriptor.name).or(scan.table.primary_key.as_ref());
     name.map_or(ROW_ID_COLUMN, String::as_str)
 }

@@ -31,6 +31,7 @@ fn property_elements(properties: Properties) -> impl Iterator<Item = (&'static s
             let fields = pairs.into_iter().map(|(name, value)| (name, Element::Leaf(Property::Text(value))));
             (key, Element::Object(fields.collect()))
         }
+        Property::Paragraph(_) => (key, Element::Leaf(Property::Text(value.to_plain_text()))),
         other => (key, Element::Leaf(other)),
     })
 }

@@ -54,6 +54,10 @@ fn add_properties(properties: &Properties, indent: usize, lines: &mut Vec<String
             Property::Lines(property_lines) => {
                 lines.extend(property_lines.iter().map(|line| format!("{:indent$}{line}", "")))
             }
+            Property::Paragraph(paragraph) => {
+                lines.push(format!("{:indent$}{key}:", ""));
+                lines.extend(paragraph.iter().map(|line| format!("{:indent$}  {line}", "")));
+            }
             Property::Pairs(pairs) if pairs.is_empty() => {}
             Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.to_plain_text())),
             _ => lines.push(format!("{:indent$}{key}: {}", "", value.to_plain_text())),

@@ -11,13 +11,15 @@ use pg::{
 use proto::KeyRange;
 
 use super::{ExplainNode, Options, Property, expression::ExprWriter};
-use crate::plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan};
+use crate::{constraints::PlanConstraints, plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan}};
 
 /// A plan together with everything that EXPLAIN needs to describe it.
 #[derive(Clone, Copy)]
 pub struct PlanExplainer<'a> {
     /// The plan to explain.
     pub plan: &'a Plan,
+    /// The settings and the advice under which the plan was made.
+    pub constraints: PlanConstraints<'a>,
     /// The options of the EXPLAIN statement.
     pub options: Options,
     /// The runtime used to format constants.
@@ -77,6 +79,9 @@ impl TreeBuilder<'_> {
             NodeKind::Columnar(scan) => self.describe_columnar(node, scan),
             _ => {
                 let mut explain_node = self.describe(node);
+                if self.input.constraints.disables_node(node) {
+                    explain_node.properties.insert(0, ("Disabled", Property::Bool(true)));
+                }
                 explain_node.children.extend(self.inputs(node));
                 explain_node
             }

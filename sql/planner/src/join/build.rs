@@ -18,7 +18,9 @@ use super::{
 };
 use crate::{
     access::{Condition, PathGoal, PathRequest, sort_by_cost},
+    advice::JoinStrategy,
     columns::Columns,
+    constraints::JoinShape,
     cost,
     plan::{
         Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, MatchCandidates, Materialize, Memoize, NestedLoop,
@@ -182,7 +184,12 @@ pub(super) fn plan_full_join(
     let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
     let request = PathRequest { conditions: &[], needed: &needed, goal: &PathGoal::default() };
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
-    let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
+    let violations = |hashed: usize| {
+        let join =
+            JoinShape { outer: sides[1 - hashed].targets(), inner: sides[hashed].targets(), strategy: JoinStrategy::Hash };
+        host.constraints().join_violations(&join)
+    };
+    let hashed = usize::from((violations(1), inputs[1].estimate.rows) <= (violations(0), inputs[0].estimate.rows));
     inputs.swap(hashed, 1);
 
     let mut keys = Vec::new();

@@ -7,6 +7,7 @@ use catalog::error::SqlResult;
 use super::search::{CandidateSet, JoinCandidate, JoinSearch, JoinStep};
 use crate::{
     access::{Path, PathGoal},
+    advice::PlanMethod,
     columns::Columns,
     cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
     plan::{Estimate, JoinType, Node, NodeKind},
@@ -33,6 +34,15 @@ pub(super) enum JoinMethod {
     Materialize,
     HashInner,
     HashOuter,
+}
+
+/// The join methods that are costed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MethodChoice {
+    /// Those that can be the cheapest, and that stay bearable if the rows are underestimated.
+    Promising,
+    /// All that give the right rows. A setting or advice may rule the promising ones out.
+    All,
 }
 
 /// The cached result of planning a relation as the inner side of a nested loop, for one set of join clauses.
@@ -83,13 +93,14 @@ impl JoinStep {
 impl JoinSearch<'_> {
     /// Returns all candidate plans that join one more relation, described by `step`, to the already joined relations
     /// `outer`.
-    pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: Rc<JoinStep>) -> SqlResult<CandidateSet> {
-        let sorted = if outer.is_single { self.plan_sorted_lookup(&step)? } else { None };
-        let lookup = self.plan_lookup(&step)?;
+    pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: &Rc<JoinStep>, choice: MethodChoice) -> SqlResult<CandidateSet> {
+        let sorted = if outer.is_single { self.plan_sorted_lookup(step)? } else { None };
+        let lookup = self.plan_lookup(step)?;
+        let tries_all = choice == MethodChoice::All;
 
         let base = &self.bases[step.item];
         let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
-        let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
+        let rows = cost::clamp_rows(outer.rows * self.fanout(step, lookup.is_unique));
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
         let is_lateral = !self.graph.vertices[step.item].lateral.is_empty();
         let has_keys = step.on.iter().any(|at| self.graph.clauses[*at].side_of(step.item).is_some());
@@ -102,21 +113,17 @@ impl JoinSearch<'_> {
                 let width = left.estimate.width + step.wanted_rows().map_or(inner.estimate.width, |_| 0.0);
                 let estimate =
                     Estimate { rows, width, startup, total: total.max(startup) + rows * (test_cost + width * BYTE) };
-                let join = Some((Rc::clone(left), Rc::clone(&step), method));
-                candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted }));
+                let join = Some((Rc::clone(left), Rc::clone(step), method));
+                candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted, disabled_nodes: 0 }));
             };
 
             let outer_estimate = left.estimate;
             let cheapest = &base.plans[0].0;
             if let Some(inner) = &lookup.plan {
-                let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
-                add(
-                    method,
-                    inner,
-                    outer_estimate.startup + inner.estimate.startup,
-                    outer_estimate.total + run,
-                    left.presorted,
-                );
+                let startup = outer_estimate.startup + inner.estimate.startup;
+                for (method, run) in self.lookup_joins(outer, step, &lookup, inner, choice).into_iter().flatten() {
+                    add(method, inner, startup, outer_estimate.total + run, left.presorted);
+                }
             }
 
             if let Some(SortedInnerPlan { plan, pushed_clauses: pushed, presorted }) = &sorted {
@@ -134,7 +141,14 @@ impl JoinSearch<'_> {
                     let first = cost::for_rows(inner.estimate, Some(inner.estimate.rows / rows));
                     add(method, inner, outer_estimate.total + first, outer_estimate.total + run, presorted);
                 }
-            } else if !is_lateral {
+            } else if tries_all && !is_lateral && !base.is_volatile {
+                let method = JoinMethod::Loop { pushed: Rc::default(), is_batched: false, is_memoized: false };
+                let run = outer.rows * (cheapest.estimate.total + cheapest.estimate.rows * test_cost);
+                let startup = outer_estimate.startup + cheapest.estimate.startup;
+                add(method, cheapest, startup, outer_estimate.total + run, left.presorted);
+            }
+
+            if !is_lateral && (tries_all || !outer.is_single) {
                 let inner = cheapest.estimate;
                 if has_keys {
                     let hashed = estimate_hash_join(outer_estimate, inner);
@@ -144,9 +158,9 @@ impl JoinSearch<'_> {
                     let hashed = estimate_hash_join(inner, outer_estimate);
                     add(JoinMethod::HashOuter, cheapest, hashed.startup, hashed.total + rejection_cost, 0);
                 }
-                if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
+                if tries_all || !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
                     let first = if step.on.is_empty() { inner.startup } else { inner.total };
-                    let run = inner.total + materialized_row_pairs(outer.rows, cheapest, &step) * test_cost;
+                    let run = inner.total + materialized_row_pairs(outer.rows, cheapest, step) * test_cost;
                     add(
                         JoinMethod::Materialize,
                         cheapest,
@@ -163,26 +177,37 @@ impl JoinSearch<'_> {
         Ok(CandidateSet { rows, is_single, is_volatile, candidates })
     }
 
-    /// Costs a nested loop whose `inner` plan looks rows up by the outer row's values. Returns the join method
-    /// (possibly batched or memoized), and the total cost of all lookups.
-    fn lookup_join(
+    /// Costs a nested loop whose `inner` plan looks rows up by the outer row's values. Returns the loop without
+    /// and with Memoize, as far as `choice` has them, each with the total cost of all lookups.
+    fn lookup_joins(
         &self,
         outer: &CandidateSet,
         step: &JoinStep,
         lookup: &ParameterizedPlan,
         inner: &Node,
-    ) -> (JoinMethod, f64) {
+        choice: MethodChoice,
+    ) -> [Option<(JoinMethod, f64)>; 2] {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
         let shared = if is_repeated && !outer.is_volatile { cost::batchable_cost(inner) } else { 0.0 };
         let each = (cost::for_rows(inner.estimate, step.wanted_rows()) - shared).max(shared.min(cost::GET));
 
         let wanted_rows = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
-        let is_memoized = is_repeated && each >= cost::GET && wanted_rows >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
-        let (runs, cache) =
-            if is_memoized { (lookup.outer_values, outer.rows * HASH_BUILD) } else { (outer.rows, 0.0) };
-        let method =
-            JoinMethod::Loop { pushed: Rc::clone(&lookup.pushed_clauses), is_batched: shared > 0.0, is_memoized };
-        (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
+        let memoize_pays = is_repeated
+            && each >= cost::GET
+            && wanted_rows >= MEMOIZE_FROM_REPEATS * lookup.outer_values
+            && !self.host.constraints().steering.disables(PlanMethod::Memoize);
+
+        let join = |is_memoized: bool, runs: f64, cache_cost: f64| {
+            let pushed = Rc::clone(&lookup.pushed_clauses);
+            let method = JoinMethod::Loop { pushed, is_batched: shared > 0.0, is_memoized };
+            (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache_cost)
+        };
+        let tries_all = choice == MethodChoice::All;
+        let may_memoize = memoize_pays || (tries_all && is_repeated);
+        [
+            (tries_all || !memoize_pays).then(|| join(false, outer.rows, 0.0)),
+            may_memoize.then(|| join(true, lookup.outer_values.min(outer.rows), outer.rows * HASH_BUILD)),
+        ]
     }
 
     /// Plans an index lookup into the table that `step` joins, such that it returns its rows in the wanted order.
@@ -228,7 +253,8 @@ impl JoinSearch<'_> {
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;
             let without_trips = |node: &Node| node.estimate.total - cost::batchable_cost(node);
-            if without_trips(&node) * gain < without_trips(&whole) {
+            let constraints = self.host.constraints();
+            if (constraints.disabled_nodes(&node), without_trips(&node) * gain) < (constraints.disabled_nodes(&whole), without_trips(&whole)) {
                 plan = Some(Rc::new(node));
             }
         }

@@ -10,6 +10,7 @@
 //! be joined as soon as all relations that its ON condition reads have been joined. This one rule lets such joins be
 //! reordered with inner joins and with each other.
 
+mod alternatives;
 mod build;
 mod equivalence;
 mod graph;

@@ -7,6 +7,7 @@ use pg::tree::Expr;
 
 use crate::{
     access::{AccessCatalog, Path, PathGoal, TableRelation},
+    advice::Target,
     columns::Columns,
     plan::{ColumnId, JoinType, SystemScan},
 };
@@ -63,6 +64,8 @@ pub enum JoinTree {
 pub struct DerivedRelation {
     /// Where the relation's plan comes from.
     pub source: DerivedSource,
+    /// The relation's name in plan advice; `None` for one that the planner has made up.
+    pub target: Option<Target>,
     /// The columns that the relation produces.
     pub columns: Vec<ColumnId>,
     /// The columns from outside that the relation reads, such as LATERAL references.

@@ -14,6 +14,7 @@ use table::statistics::LEAST_ROWS;
 use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
 use crate::{
     access::{self, Condition, Path, PathGoal, PathRequest, TablePlanner},
+    advice::Target,
     columns::Columns,
     cost::{self, Estimator},
     expression::has_subplan,
@@ -178,6 +179,7 @@ fn one_row() -> JoinTree {
     let values = NodeKind::Values(Values { columns: Vec::new(), rows: vec![Vec::new()] });
     JoinTree::Derived(DerivedRelation {
         source: DerivedSource::Node(Node::new(values, Estimate { rows: 1.0, total: cost::ROW, ..Estimate::default() })),
+        target: None,
         columns: Vec::new(),
         outer_columns: Vec::new(),
         is_volatile: false,
@@ -231,6 +233,26 @@ impl Relation {
     /// Returns whether this is a stored or system table. Unlike a subquery or nested join, a table is cheap to replan.
     pub fn is_table(&self) -> bool {
         matches!(self.source, RelationSource::Table(_) | RelationSource::System(_))
+    }
+
+    /// Returns the relation's name in plan advice, if it is one FROM item.
+    fn target(&self) -> Option<&Target> {
+        match &self.source {
+            RelationSource::Table(table) => Some(table.target()),
+            RelationSource::System(scan) => Some(&scan.target),
+            RelationSource::Derived(derived) => derived.target.as_ref(),
+            RelationSource::List(_) | RelationSource::Full(..) | RelationSource::Project(..) => None,
+        }
+    }
+
+    /// Returns the names in plan advice of the FROM items that the relation joins.
+    pub fn targets(&self) -> Vec<Target> {
+        match &self.source {
+            RelationSource::List(list) => list.items.iter().flat_map(|item| item.relation.targets()).collect(),
+            RelationSource::Full(sides, _) => sides.iter().flat_map(Relation::targets).collect(),
+            RelationSource::Project(input, _) => input.targets(),
+            _ => Vec::from_iter(self.target().cloned()),
+        }
     }
 
     /// Returns whether asking for a sort order or a row limit (a `PathGoal`) can change the relation's plan.
@@ -310,7 +332,9 @@ impl Relation {
         let list_conditions = if let RelationSource::List(list) = &self.source { &list.conditions[..] } else { &[] };
         let mut needed = &self.columns & request.needed;
         if request.conditions.iter().chain(list_conditions).any(|condition| condition.is_false()) {
-            return Ok(access::empty_path(needed, request.goal));
+            let mut path = access::empty_path(needed, request.goal);
+            path.node.target = self.target().cloned();
+            return Ok(path);
         }
 
         let (inside, above): (Vec<_>, Vec<_>) =
@@ -318,7 +342,7 @@ impl Relation {
         needed.extend(above.iter().flat_map(|condition| &condition.columns));
         let request = PathRequest { conditions: &inside, needed: &needed, goal: request.goal };
 
-        let Path { node, presorted } = match &mut self.source {
+        let Path { mut node, presorted } = match &mut self.source {
             RelationSource::Table(table) => table.plan(host, request)?,
             RelationSource::System(scan) => access::system::plan(scan, request, host.estimator()),
             RelationSource::Derived(derived) => match &derived.source {
@@ -336,6 +360,9 @@ impl Relation {
             }
             RelationSource::Project(input, columns) => plan_projection(host, input, columns, request)?,
         };
+        if let Some(target) = self.target() {
+            node.target = Some(target.clone());
+        }
         Ok(Path { node: access::add_filter(node, &above, &self.columns, host.estimator()), presorted })
     }
 }

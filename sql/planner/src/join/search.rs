@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     access::{Condition, Path, PathGoal, PathRequest, sort_by_cost},
+    advice::Rule,
     cost,
     plan::{Estimate, Filter, JoinType, MatchCandidates, Node, NodeKind, Sort},
 };
@@ -84,6 +85,8 @@ pub(super) struct JoinCandidate {
     pub inner: Rc<Node>,
     pub estimate: Estimate,
     pub presorted: usize,
+    /// How often the plan goes against a setting or against advice. That counts before its cost.
+    pub disabled_nodes: usize,
 }
 
 /// The candidate plans for joining one set of relations. A plan is kept only if no other is at least as good in both
@@ -123,9 +126,10 @@ pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: PathRe
 impl CandidateSet {
     fn add(&mut self, new: Rc<JoinCandidate>, goal: &PathGoal) {
         let is_as_good = |one: &JoinCandidate, other: &JoinCandidate| {
+            let is_as_cheap = one.estimate.total <= other.estimate.total * FUZZ
+                && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ);
             one.presorted >= other.presorted
-                && one.estimate.total <= other.estimate.total * FUZZ
-                && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ)
+                && if one.disabled_nodes == other.disabled_nodes { is_as_cheap } else { one.disabled_nodes < other.disabled_nodes }
         };
         if !self.candidates.iter().any(|candidate| is_as_good(candidate, &new)) {
             self.candidates.retain(|candidate| !is_as_good(&new, candidate));
@@ -185,12 +189,18 @@ impl JoinSearch<'_> {
             level = self.keep_cheapest(next, (SEARCH_EFFORT / count.pow(2)).max(1));
         }
 
-        let cost =
-            |candidate: &JoinCandidate| self.goal.cost(candidate.estimate, candidate.presorted, self.host.estimator());
-        let best =
-            level.values().flat_map(|all| &all.candidates).min_by(|left, right| cost(left).total_cmp(&cost(right)));
+        let candidates = level.values().flat_map(|all| &all.candidates);
+        let best = candidates.min_by_key(|candidate| self.rank(candidate, candidate.estimate));
         let best = best.ok_or_else(|| SqlError::internal("the relations of a join read each other"))?;
         Ok(Path { node: self.build(best), presorted: best.presorted })
+    }
+
+    /// Returns the key by which candidates are sorted, the best first: the disabled nodes, then the cost of `estimate`.
+    fn rank(&self, candidate: &JoinCandidate, estimate: Estimate) -> (usize, u64) {
+        let needs_disabled_node = self.goal.needs_disabled_node(candidate.presorted, self.host.constraints().steering);
+        let cost = self.goal.cost(estimate, candidate.presorted, self.host.estimator());
+        // Positive floats sort like their bit patterns.
+        (candidate.disabled_nodes + usize::from(needs_disabled_node), cost.to_bits())
     }
 
     fn base_paths(&mut self, item: usize) -> SqlResult<BaseRelationPaths> {
@@ -275,7 +285,9 @@ impl JoinSearch<'_> {
 
         set.rows = cost::clamp_rows(plans[0].0.estimate.rows);
         for (inner, presorted) in plans {
-            set.add(Rc::new(JoinCandidate { join: None, estimate: inner.estimate, inner, presorted }), self.goal);
+            let disabled_nodes = self.host.constraints().disabled_nodes(&inner);
+            let candidate = JoinCandidate { join: None, estimate: inner.estimate, inner, presorted, disabled_nodes };
+            set.add(Rc::new(candidate), self.goal);
         }
         Some(set)
     }
@@ -305,25 +317,27 @@ impl JoinSearch<'_> {
     }
 
     /// Extends the partial join `items` by each remaining relation in turn, and adds the resulting plans to `next`. A
-    /// cross join is considered only if one side has a single row, or if no other join is possible.
+    /// cross join is considered only if one side has a single row, if no other join is possible, or if advice may
+    /// ask for it.
     fn extend(&mut self, items: &ItemSet, outer: &CandidateSet, next: &mut JoinLevel) -> SqlResult<()> {
         self.host.check_interrupts()?;
         let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
         let is_linked = |step: &JoinStep| {
             !step.on.is_empty() || !self.graph.vertices[step.item].lateral.is_empty() || self.bases[step.item].is_single
         };
-        if !outer.is_single && steps.iter().any(is_linked) {
+        let has_advised_order = self.host.constraints().steering.rules().any(|rule| matches!(rule, Rule::JoinOrder(_)));
+        if !outer.is_single && !has_advised_order && steps.iter().any(is_linked) {
             steps.retain(is_linked);
         }
 
         for step in steps {
-            let items = items.clone().with(step.item);
-            let mut joined = self.join_candidates(outer, Rc::new(step))?;
+            let joined_items = items.clone().with(step.item);
+            let mut joined = self.constrained_candidates(items, outer, &Rc::new(step))?;
             let candidates = std::mem::take(&mut joined.candidates);
             let rows = joined.rows;
             let is_single = joined.is_single;
 
-            let set = next.entry(items).or_insert(joined);
+            let set = next.entry(joined_items).or_insert(joined);
             set.rows = set.rows.min(rows);
             set.is_single |= is_single;
             for candidate in candidates {
@@ -392,12 +406,9 @@ impl JoinSearch<'_> {
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
             // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
-            // joins. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
-            let cost = |candidate: &JoinCandidate| {
-                let estimate = cost::per_row(candidate.estimate, cost::GET, set.rows);
-                self.goal.cost(estimate, candidate.presorted, self.host.estimator())
-            };
-            set.candidates.iter().map(|candidate| cost(candidate).to_bits()).min()
+            // joins.
+            let rank = |candidate: &Rc<JoinCandidate>| self.rank(candidate, cost::per_row(candidate.estimate, cost::GET, set.rows));
+            set.candidates.iter().map(rank).min()
         });
         sets.into_iter().take(count).collect()
     }

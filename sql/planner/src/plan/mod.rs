@@ -23,6 +23,8 @@ pub use pg::eval::{ColumnId, Scalar, SubplanId};
 pub use recheck::*;
 pub use scan::*;
 
+use crate::advice::Steering;
+
 /// The plan of one statement.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -44,6 +46,8 @@ pub struct Plan {
     pub read_ranges: std::sync::Arc<[proto::KeyRange]>,
     /// Why query blocks over large tables are not run by the columnar engine.
     pub columnar_refusals: Vec<ColumnarRefusal>,
+    /// The settings and the advice under which the plan was made.
+    pub steering: Steering,
 }
 
 /// The type and name of one register (a value slot of the executor).

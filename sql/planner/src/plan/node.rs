@@ -7,6 +7,7 @@ use pg::{
 };
 
 use super::{ColumnarScan, LockRows, ModifyTable, Pruning, Scan, SystemScan};
+use crate::advice::Target;
 
 /// One node of a plan.
 #[derive(Clone, Debug)]
@@ -25,6 +26,8 @@ pub struct Node {
     pub is_repeatable: bool,
     /// The estimated rows and cost of one run.
     pub estimate: Estimate,
+    /// The FROM item whose whole plan this subtree is, if any. Of nested ones it is the outermost.
+    pub target: Option<Target>,
 }
 
 /// The planner's row and cost estimates for one execution of a node. The costs include the node's inputs.
@@ -65,7 +68,7 @@ impl Node {
     /// Creates a node. The fields that the planner's last pass sets are left empty.
     pub fn new(kind: NodeKind, estimate: Estimate) -> Self {
         let kind = Box::new(kind);
-        Node { id: 0, kind, output: Vec::new(), outer_columns: Vec::new(), is_repeatable: false, estimate }
+        Node { id: 0, kind, output: Vec::new(), outer_columns: Vec::new(), is_repeatable: false, estimate, target: None }
     }
 }
 

@@ -23,6 +23,8 @@ use proto::KeyRange;
 pub use pruning::*;
 use table::{codec::Shards, read::key_filter::KeyFilter};
 
+use crate::advice::Target;
+
 /// Reads the rows of one stored table. Each partition or inheritance child needs a scan of its own.
 #[derive(Clone, Debug)]
 pub struct Scan {
@@ -30,6 +32,8 @@ pub struct Scan {
     pub table: Table,
     /// The relation's name in the statement.
     pub alias: String,
+    /// The relation's name in plan advice.
+    pub target: Target,
     /// The scan's output: each register (value slot), with the column that is loaded into it.
     pub columns: Vec<(ColumnId, ScanColumn)>,
     /// How the rows are found.
@@ -224,6 +228,8 @@ pub struct SystemScan {
     pub is_through_view: bool,
     /// The relation's name in the statement.
     pub alias: String,
+    /// The relation's name in plan advice.
+    pub target: Target,
     /// The output registers (value slots), each with the name of the column loaded into it. `tableoid` yields the
     /// relation's OID. Any other column that the generated rows lack is NULL.
     pub columns: Vec<(ColumnId, String)>,

@@ -8,7 +8,7 @@ use pg::{
 use super::{
     goal::{group_order, window_order},
     projection::project,
-    stream::{OrderedPlan, group_count, has_record_key, row_cost},
+    stream::{OrderedPlan, group_count, groups_by_sorting, row_cost},
 };
 use crate::{
     cost,
@@ -32,9 +32,9 @@ pub(super) fn plan_aggregate(
     let Grouping { keys, sets, .. } = grouping;
     let mut input = project(state, input, grouping.inputs.clone());
     let is_small = input.node.estimate.rows <= SORTED_GROUP_ROWS;
-    let sorts = has_record_key(state, keys) || (is_small && grouping.calls.iter().any(|(_, call)| sorts_rows(call)));
+    let sorts = groups_by_sorting(state, keys) || (is_small && grouping.calls.iter().any(|(_, call)| sorts_rows(call)));
     if sorts && sets.is_none() && !input.is_grouped_by(keys) {
-        input = input.sort(&group_order(block, grouping), None);
+        input = input.sort(state, &group_order(block, grouping), None);
     }
 
     let is_sorted = sets.is_none() && input.is_grouped_by(keys);
@@ -64,7 +64,7 @@ fn calls_cost(state: &PlannerState, calls: &Assignments) -> f64 {
 
 pub(super) fn plan_window(state: &PlannerState, input: OrderedPlan, clause: &WindowClause) -> OrderedPlan {
     let keys = window_order(clause);
-    let OrderedPlan { node: input, order } = input.sort(&keys, None);
+    let OrderedPlan { node: input, order } = input.sort(state, &keys, None);
     let per_row = calls_cost(state, &clause.calls) + 2.0 * cost::ROW;
     let estimate = if keys.is_empty() {
         cost::blocking(input.estimate, per_row, input.estimate.rows)

@@ -16,7 +16,7 @@ use pg::{
 
 use super::stream::OrderedPlan;
 use crate::{
-    access::PathGoal,
+    access::{AccessCatalog, PathGoal},
     cost,
     expression::is_not_null,
     join::{self, JoinProblem, JoinTree},
@@ -50,7 +50,8 @@ pub(super) fn choose_min_max_plan(
         let join = NestedLoop { join_type: JoinType::Inner, outer, inner, conditions: Vec::new(), is_batched: false };
         Node::new(NodeKind::NestedLoop(join), estimate)
     });
-    Ok(combined.filter(|node| node.estimate.total < plain.node.estimate.total).map_or(plain, OrderedPlan::unordered))
+    let rank = |node: &Node| (state.constraints().disabled_nodes(node), node.estimate.total);
+    Ok(combined.filter(|node| rank(node) < rank(&plain.node)).map_or(plain, OrderedPlan::unordered))
 }
 
 /// If `call` is a built-in `min` or `max` that an index could answer, returns its argument and whether it is `max`.

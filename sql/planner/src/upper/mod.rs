@@ -118,12 +118,12 @@ fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequ
     stream = projection::project(state, stream, nearest::reuse_distance(distance.as_ref(), early));
 
     if block.is_distinct_on || reads_all {
-        stream = stream.sort(&distinct_order(block), None);
+        stream = stream.sort(state, &distinct_order(block), None);
     }
     if !block.distinct.is_empty() {
         stream = stream.distinct(state, &block.distinct);
     }
-    stream = stream.sort(&block.sort, goal::rows_below_limit(&block.limit, None));
+    stream = stream.sort(state, &block.sort, goal::rows_below_limit(&block.limit, None));
 
     if !block.row_marks.is_empty() {
         // As in PostgreSQL, a volatile select list expression is evaluated before the row is locked, and again if
@@ -137,7 +137,7 @@ fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequ
 
     stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);
     if distance.is_some() {
-        stream = OrderedPlan::unordered(stream.node).sort(&block.sort, None);
+        stream = OrderedPlan::unordered(stream.node).sort(state, &block.sort, None);
     }
     stream.node.estimate.width = state.estimator.width(block.output.iter().copied());
     Ok(stream)

@@ -48,7 +48,7 @@ pub(super) fn plan_set(
     let merges =
         is_encodable && if demand.can_hash { inputs.iter().all(is_sorted) } else { inputs.iter().any(is_sorted) };
     let branches = inputs.into_iter().zip(&set.inputs).map(|((input, order), block)| Branch {
-        node: if merges { input.sort(&order, demand.rows).node } else { input.node },
+        node: if merges { input.sort(state, &order, demand.rows).node } else { input.node },
         columns: block.output.clone(),
     });
     let branches = branches.collect();

@@ -3,6 +3,7 @@
 use pg::tree::Expr;
 
 use crate::{
+    advice::PlanMethod,
     cost,
     logical::LimitClause,
     plan::{ColumnId, Distinct, Filter, Limit, Node, NodeKind, Scalar, Sort, SortKey},
@@ -69,10 +70,13 @@ impl OrderedPlan {
 
     /// Adds a sort by `keys`, unless the rows already have that order. `top` is the row limit of a top-N sort, for
     /// costing.
-    pub fn sort(self, keys: &[SortKey], top: Option<f64>) -> Self {
-        let presorted = common_prefix_length(&self.order, keys);
+    pub fn sort(self, state: &PlannerState, keys: &[SortKey], top: Option<f64>) -> Self {
+        let presorted = match common_prefix_length(&self.order, keys) {
+            length if length == keys.len() => return self,
+            _ if state.request.steering.disables(PlanMethod::IncrementalSort) => 0,
+            length => length,
+        };
         let estimate = match presorted {
-            _ if presorted == keys.len() => return self,
             0 => cost::sort(self.node.estimate, top),
             _ => cost::incremental_sort(self.node.estimate),
         };
@@ -81,8 +85,8 @@ impl OrderedPlan {
     }
 
     pub fn distinct(mut self, state: &PlannerState, keys: &[SortKey]) -> Self {
-        if has_record_key(state, keys) && !self.is_grouped_by(keys) {
-            self = self.sort(keys, None);
+        if groups_by_sorting(state, keys) && !self.is_grouped_by(keys) {
+            self = self.sort(state, keys, None);
         }
 
         let is_sorted = self.is_grouped_by(keys);
@@ -112,10 +116,12 @@ impl OrderedPlan {
     }
 }
 
-/// Returns whether any of `keys` is an anonymous record. As in PostgreSQL, such keys are grouped by sorting instead of
-/// hashing, so that fields that cannot be compared raise an error.
-pub(super) fn has_record_key(state: &PlannerState, keys: &[SortKey]) -> bool {
-    keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
+/// Returns whether rows must be grouped by sorting instead of hashing: if only hashing is disabled, or if one of `keys`
+/// is an anonymous record. As in PostgreSQL, its fields that cannot be compared then raise an error.
+pub(super) fn groups_by_sorting(state: &PlannerState, keys: &[SortKey]) -> bool {
+    let steering = state.request.steering;
+    (steering.disables(PlanMethod::HashAggregate) && !steering.disables(PlanMethod::Sort))
+        || keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
 }
 
 /// Returns the value of an OFFSET or LIMIT clause, or a guess if it is not a constant. `None` if the clause is absent

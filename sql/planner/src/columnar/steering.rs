@@ -1,0 +1,18 @@
+//! The say of advice and of the `enable_…` settings in the choice of the engine.
+
+use crate::{
+    access::AccessCatalog,
+    plan::{ColumnarMode, Node},
+    state::PlannerState,
+};
+
+/// Returns the mode in which to choose the engine for the block of `row_plan`, where the session has `mode`. `None` if
+/// the block must stay on the row executor.
+pub(super) fn steered_mode(state: &PlannerState, mode: ColumnarMode, row_plan: &Node) -> Option<ColumnarMode> {
+    if !state.request.steering.is_active() {
+        return Some(mode);
+    }
+
+    let (scans, _) = super::scans_below(state, row_plan);
+    Some(state.constraints().engine_mode(mode, row_plan, &scans)).filter(|mode| *mode != ColumnarMode::Off)
+}
