@@ -12,12 +12,35 @@ const MAY_HAVE_PLAN = /^[\s(]*(\/\*|--|select|insert|update|delete|merge|with|va
 const NOTHING_COUNTED =
   "No statement has been counted. Counting starts with CREATE EXTENSION pg_stat_statements, in any database.";
 
+const duration = (field) => (row) => format.seconds(row[field] / 1000);
+
+function recentPlansTable(plans) {
+  return table(
+    [
+      ["Plan", (row) => [h("pre", row.plan), row.advice && h("code.muted", row.advice)], "wrap"],
+      ["Calls", (row) => format.count(row.calls), "number"],
+      ["Mean", duration("mean_ms"), "number"],
+      ["Max", duration("max_ms"), "number"],
+      ["Last call", (row) => `${format.seconds(Math.max(0, row.idle_seconds))} ago`, "number"],
+    ],
+    plans,
+    "No node remembers a plan of this statement.",
+  );
+}
+
 async function showPlan({ query, query_id, role_oid, database_oid }) {
+  const key = { query_id, role_oid, database_oid };
+  const recent = h("", { id: "recent-plans" });
   const plan = h("pre", { id: "plan" }, "Planning…");
   const note = h("p.muted", "The generic plan, for unknown parameters. The statement is not executed.");
-  dialog("Plan", h("pre.statement", query), plan, note).classList.add("wide");
-  const answer = call("plan", { query_id, role_oid, database_oid });
-  plan.textContent = await answer.then(
+  const heading = h("p.muted", `Recent plans of query id ${query_id}, each with the advice that reproduces it:`);
+  dialog("Plan", h("pre.statement", query), heading, recent, plan, note).classList.add("wide");
+
+  call("recent-plans", key).then(
+    ({ plans }) => fill(recent, recentPlansTable(plans)),
+    (error) => fill(recent, `No recent plans: ${error.message}`),
+  );
+  plan.textContent = await call("plan", key).then(
     ({ plan }) => plan.join("\n"),
     (error) => `No plan: ${error.message}`,
   );
@@ -34,7 +57,6 @@ export function statementsPage(signal) {
   });
   function show() {
     const top = statements.toSorted((a, b) => b[order] - a[order]).slice(0, SHOWN);
-    const duration = (field) => (row) => format.seconds(row[field] / 1000);
     fill(
       list,
       table(

@@ -132,6 +132,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/api/jobs", get(queries::get_jobs))
         .route("/api/replication", get(views::get_replication))
         .route("/api/plan", post(queries::explain_statement))
+        .route("/api/recent-plans", post(queries::get_recent_plans))
         .route("/api/action", post(actions::run))
         .fallback(guard::asset)
         .layer(middleware::from_fn_with_state(site, guard::protect))

@@ -206,6 +206,20 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }
 
+/// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first. The view shows them only to
+/// those who may see the statement's text.
+pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
+    let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
+    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
+    let query = format!(
+        "SELECT plan, advice, calls, mean_ms, max_ms, extract(epoch FROM now() - last_call) AS idle_seconds \
+         FROM flaredb.statement_plans \
+         WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}' \
+         ORDER BY last_call DESC"
+    );
+    query_lists(&console, &viewer, &[("plans", query.as_str())]).await
+}
+
 fn check_plannable(statement: &str) -> Result<(), &'static str> {
     if statement.len() >= CUT_TEXT_BYTES {
         return Err("only the beginning of this statement's text was kept");

@@ -38,6 +38,10 @@ pub enum View {
     Transactions,
     /// `flaredb.statements`: statistics about executed statements.
     Statements,
+    /// `flaredb.statement_plans`: the recent plans of those statements, with their times.
+    StatementPlans,
+    /// `flaredb.stashed_advice`: the entries of the advice stashes.
+    StashedAdvice,
     /// `flaredb.jobs`: the background jobs of all nodes.
     Jobs,
     /// `flaredb.namespace_grants`: the privileges on the namespaces of the public KV service.
@@ -66,7 +70,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 11] = [
+    pub const OWN: [(&str, View); 13] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -78,6 +82,8 @@ impl View {
         ("subscriptions", View::Subscriptions),
         ("jobs", View::Jobs),
         ("namespace_grants", View::NamespaceGrants),
+        ("statement_plans", View::StatementPlans),
+        ("stashed_advice", View::StashedAdvice),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -143,6 +149,8 @@ impl View {
             View::Locks => LOCKS,
             View::Transactions => TRANSACTIONS,
             View::Statements => STATEMENTS,
+            View::StatementPlans => STATEMENT_PLANS,
+            View::StashedAdvice => &[("stash_name", Text), ("query_id", Int8), ("advice_string", Text)],
             View::Subscriptions => SUBSCRIPTIONS,
             View::Jobs => JOBS,
             View::NamespaceGrants => {
@@ -253,6 +261,21 @@ const JOBS: &[ColumnSpec] = &[
     ("last_error", Text),
     ("started", TimestampTz),
     ("finished", TimestampTz),
+];
+
+const STATEMENT_PLANS: &[ColumnSpec] = &[
+    ("role_oid", PgType::Oid),
+    ("database_oid", PgType::Oid),
+    ("query_id", Int8),
+    ("plan", Text),
+    ("advice", Text),
+    ("calls", Int8),
+    ("rows", Int8),
+    ("total_ms", PgType::Float8),
+    ("min_ms", PgType::Float8),
+    ("max_ms", PgType::Float8),
+    ("mean_ms", PgType::Float8),
+    ("last_call", TimestampTz),
 ];
 
 const STATEMENTS: &[ColumnSpec] = &[

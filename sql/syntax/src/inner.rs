@@ -97,6 +97,7 @@ fn explain_options(raw_options: &[RawCopyOption]) -> SqlResult<(Options, bool)> 
         timing: is_on("timing", analyze)?,
         summary: is_on("summary", analyze)?,
         settings: is_on("settings", false)?,
+        plan_advice: is_on("plan_advice", false)?,
         format: last("format").map_or(Ok(Format::Text), format_option)?,
     };
 
@@ -142,7 +143,7 @@ fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
         "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" | "generic_plan"
-        | "memory" | "serialize" => is_on().map(drop),
+        | "memory" | "serialize" | "plan_advice" => is_on().map(drop),
         "format" => format_option(option).map(drop),
         other => Err(SqlError::syntax(format!("unrecognized EXPLAIN option \"{other}\""))),
     }

@@ -145,6 +145,38 @@ pub fn with_parameters(sql: &str) -> String {
     text + &sql[copied..]
 }
 
+/// Returns the query id of a statement: a hash of its tokens, in which all literals and parameters count as the same.
+/// Blanks, comments, semicolons and the case of unquoted words make no difference.
+///
+/// Stashed advice is stored under this id, so it must stay the same in every release. The hash is 64-bit FNV-1a.
+pub fn query_id(sql: &str) -> i64 {
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+
+    let bytes = sql.as_bytes();
+    let mut scanner = Scanner { bytes, position: 0 };
+    let mut hash = OFFSET_BASIS;
+    while scanner.position < bytes.len() {
+        let start = scanner.position;
+        let is_literal = scanner.next().flatten().is_some_and(|token| token.literal.is_some());
+        // The scanner stops at a `?`, and in a quotation that does not end.
+        scanner.position = scanner.position.clamp(start + 1, bytes.len());
+
+        let token: &[u8] = match &bytes[start..scanner.position] {
+            _ if is_literal => b"$",
+            [b'$', digit, ..] if digit.is_ascii_digit() => b"$",
+            [b'-', b'-', ..] | [b'/', b'*', ..] | [b';'] => continue,
+            [blank] if blank.is_ascii_whitespace() => continue,
+            token => token,
+        };
+        let is_word = token.iter().all(|byte| is_word_byte(*byte));
+        for byte in token.iter().chain(&[0]) {
+            hash = (hash ^ u64::from(if is_word { byte.to_ascii_lowercase() } else { *byte })).wrapping_mul(PRIME);
+        }
+    }
+    hash.cast_signed()
+}
+
 struct Token {
     start: usize,
     end: usize,

@@ -57,7 +57,7 @@ pub use self::{
     name::{RelationName, TypeName, make_object_name},
     publication::{MemberList, PublicationAction, PublicationParameters, PublicationStatement, RowFilter, TableClause},
     reference::ObjectReference,
-    role::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement},
+    role::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement, StashChange},
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     source::Position,
     storage::Parameter,

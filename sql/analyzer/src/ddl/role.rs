@@ -96,6 +96,19 @@ pub struct MembershipOptions {
     pub set: Option<bool>,
 }
 
+/// A change of an advice stash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StashChange {
+    /// Creates the stash, without entries.
+    Create,
+    /// Drops the stash with its entries.
+    Drop,
+    /// Stores this advice for this query id.
+    Set(i64, String),
+    /// Removes the advice for this query id, if there is any.
+    Remove(i64),
+}
+
 /// A statement about roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
@@ -143,6 +156,13 @@ pub enum RoleStatement {
     /// `ALTER SYSTEM SET hba = '…'`, FlareDB's replacement for editing `pg_hba.conf`. Holds the text of the client
     /// authentication rules, or `None` to restore the default rules.
     LoginRules(Option<String>),
+    /// A call of a function of `pg_stash_advice`.
+    AdviceStash {
+        /// The name of the stash.
+        name: String,
+        /// What to do with the stash.
+        change: StashChange,
+    },
     /// ALTER SYSTEM SET or RESET of any setting except `hba` (the client authentication rules).
     SystemSetting {
         /// The name of the setting, in lower case.

@@ -33,6 +33,7 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         namespace_grants: merge_lists(sides.map(|side| side.namespace_grants.as_slice()), |grant| {
             (grant.namespace.clone(), grant.role)
         })?,
+        advice_stashes: merge_lists(sides.map(|side| side.advice_stashes.as_slice()), |stash| stash.name.clone())?,
     };
 
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();

@@ -185,6 +185,17 @@ impl fmt::Debug for Role {
     }
 }
 
+/// Plan advice that is stored under a name, by which sessions choose it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AdviceStash {
+    /// The value of `pg_stash_advice.stash_name` that selects the stash.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The advice strings, by query id.
+    #[prost(btree_map = "sint64, string", tag = "2")]
+    pub advice: BTreeMap<i64, String>,
+}
+
 /// The single catalog record that holds all roles, their memberships, and other cluster-wide settings.
 #[derive(Clone, PartialEq)]
 pub struct Roles {
@@ -213,6 +224,8 @@ pub struct Roles {
     pub system_settings: BTreeMap<String, String>,
     /// Privileges on the namespaces of the public KV service.
     pub namespace_grants: Vec<NamespaceGrant>,
+    /// The stashes of `pg_stash_advice`, in creation order.
+    pub advice_stashes: Vec<AdviceStash>,
 }
 
 impl Default for Roles {
@@ -245,6 +258,7 @@ impl Default for Roles {
             placement: BTreeMap::new(),
             system_settings: BTreeMap::new(),
             namespace_grants: Vec::new(),
+            advice_stashes: Vec::new(),
         }
     }
 }
@@ -395,6 +409,8 @@ struct RolesRecord {
     system_settings: BTreeMap<String, String>,
     #[prost(message, repeated, tag = "12")]
     namespace_grants: Vec<NamespaceGrant>,
+    #[prost(message, repeated, tag = "13")]
+    advice_stashes: Vec<AdviceStash>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -418,6 +434,7 @@ pub fn encode(roles: &Roles) -> Bytes {
         placement,
         system_settings,
         namespace_grants,
+        advice_stashes,
     } = roles.clone();
     versioned(&RolesRecord {
         version,
@@ -432,6 +449,7 @@ pub fn encode(roles: &Roles) -> Bytes {
         placement,
         system_settings,
         namespace_grants,
+        advice_stashes,
     })
 }
 
@@ -450,6 +468,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         placement,
         system_settings,
         namespace_grants,
+        advice_stashes,
     } = record_of(bytes)?;
     Ok(Roles {
         version,
@@ -464,6 +483,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         placement,
         system_settings,
         namespace_grants,
+        advice_stashes,
     })
 }
 

@@ -1,5 +1,6 @@
 //! Roles, owners, privileges and row security policies.
 
+mod advice_stash;
 pub mod authorize;
 pub mod grant;
 mod membership;

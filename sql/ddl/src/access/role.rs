@@ -21,6 +21,7 @@ use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
 use super::{
+    advice_stash,
     membership::{self, Administrator},
     owner,
 };
@@ -103,6 +104,10 @@ pub async fn run(
         RoleStatement::SystemSetting { name, value } => {
             set_placement(pending, name, value.as_deref())?;
             return Ok(("ALTER SYSTEM", notices));
+        }
+        RoleStatement::AdviceStash { name, change } => {
+            advice_stash::apply(&catalog, &mut roles.advice_stashes, name, change)?;
+            "SELECT"
         }
         RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {

@@ -144,7 +144,7 @@ impl Checker<'_> {
             statistics: &|_| None,
             columnar: None,
             wanted_rows: None,
-steering: &Steering::default(),
+            steering: &Steering::default(),
         })?;
         Ok(support::check_query(statement.query(), &runtime)?)
     }

@@ -2,12 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, OnceLock, atomic::Ordering},
 };
 
 use catalog::{Table, error::SqlResult, table_locks::Mode};
 use pg::Value;
 use planner::{
+    advice::Steering,
     cost::{calls_users_for_each_row, is_generic_as_good},
     plan::{ColumnarMode, NodeKind, Plan},
 };
@@ -34,12 +36,14 @@ pub enum PlanCacheMode {
 }
 
 /// The settings that a plan depends on, in addition to its statement and the statistics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlanSettings {
     /// The value of the setting `flaredb.columnar`.
     pub columnar: ColumnarMode,
     /// The number of rows after which the caller will probably stop; `None` if it reads all.
     pub wanted_rows: Option<u64>,
+    /// The `enable_…` settings and the plan advice.
+    pub steering: Steering,
 }
 
 /// What the plan cache needs from the session: planning, and the versions of table statistics.
@@ -71,6 +75,7 @@ pub struct CachedPlan {
     /// Whether the plan is valid for all parameter values.
     pub is_generic: bool,
     reads_by_unique_keys: bool,
+    outline_hash: OnceLock<u64>,
 }
 
 impl CachedPlan {
@@ -109,7 +114,17 @@ impl CachedPlan {
             is_private: false,
             is_generic: false,
             reads_by_unique_keys,
+            outline_hash: OnceLock::new(),
         }
+    }
+
+    /// Returns a hash of the plan's [outline](planner::explain::outline). It is only valid within this process.
+    pub fn outline_hash(&self) -> u64 {
+        *self.outline_hash.get_or_init(|| {
+            let mut hasher = DefaultHasher::new();
+            planner::explain::outline(&self.plan).hash(&mut hasher);
+            hasher.finish()
+        })
     }
 }
 
@@ -134,7 +149,7 @@ impl CachedQuery {
     pub fn plan(
         &self,
         parameters: &[Value],
-        settings: PlanSettings,
+        settings: &PlanSettings,
         mode: PlanCacheMode,
         maker: &mut dyn PlanMaker,
     ) -> SqlResult<Arc<CachedPlan>> {
@@ -142,10 +157,10 @@ impl CachedQuery {
         let mut history = self.plan_history.lock().clone();
         let mut statistics = history.generic_plan.iter().flat_map(|plan| &plan.statistics);
         // Other settings or new statistics invalidate both the generic plan and the votes on it.
-        if history.settings != settings
+        if history.settings != *settings
             || statistics.any(|(table, version)| maker.statistics_version(table) != *version)
         {
-            history = PlanHistory { settings, ..PlanHistory::default() };
+            history = PlanHistory { settings: settings.clone(), ..PlanHistory::default() };
             *self.plan_history.lock() = history.clone();
         }
 
@@ -194,14 +209,14 @@ impl CachedQuery {
     }
 
     /// Makes the generic plan, and caches it unless it is private to a session or the settings have changed meanwhile.
-    fn make_generic_plan(&self, settings: PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
+    fn make_generic_plan(&self, settings: &PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
         let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
 
         let mut history = self.plan_history.lock();
         // A private plan has a constant that a user's function computed, possibly from one session's state.
         if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
             history.lacks_generic_plan = true;
-        } else if history.settings == settings {
+        } else if history.settings == *settings {
             history.generic_plan = Some(Arc::clone(&plan));
             // A plan that reads only by unique keys suits all parameters, and so needs no votes.
             history.generic_plan_votes = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC_PLAN } else { 0 };

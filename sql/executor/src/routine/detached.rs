@@ -50,7 +50,7 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
         statistics: &|_| None,
         columnar: None,
         wanted_rows: None,
-steering: &Steering::default(),
+        steering: &Steering::default(),
     });
     let plan = Arc::new(plan.map_err(outside)?);
 

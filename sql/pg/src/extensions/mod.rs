@@ -21,6 +21,7 @@ mod fuzzystrmatch;
 pub(crate) mod hstore;
 pub(crate) mod ltree;
 pub mod pg_cron;
+mod pg_stash_advice;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;
@@ -78,7 +79,7 @@ pub struct Extension {
 }
 
 /// All available extensions, sorted by name.
-pub static ALL: [Extension; 16] = [
+pub static ALL: [Extension; 17] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
     citext::EXTENSION,
@@ -88,6 +89,7 @@ pub static ALL: [Extension; 16] = [
     hstore::EXTENSION,
     ltree::EXTENSION,
     pg_cron::EXTENSION,
+    pg_stash_advice::EXTENSION,
     pg_stat_statements::EXTENSION,
     pg_trgm::EXTENSION,
     pgcrypto::EXTENSION,

@@ -230,12 +230,9 @@ impl VectorIndex {
     }
 
     /// Returns the number of candidates that a search keeps, by the session's settings. `None` if they ask for an exact
-    /// search: `enable_indexscan` is off, or all lists are to be probed.
+    /// search: all lists are to be probed.
     pub fn search_breadth(self, session: &dyn Session) -> Option<u32> {
         let number = |name: &str| session.setting(name).as_deref().or(default_setting(name))?.parse::<u32>().ok();
-        if session.setting("enable_indexscan").is_some_and(|value| value == "off") {
-            return None;
-        }
         match self.lists {
             0 => number("hnsw.ef_search"),
             lists => number("ivfflat.probes")

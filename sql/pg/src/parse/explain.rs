@@ -28,6 +28,8 @@ pub struct Options {
     pub summary: bool,
     /// SETTINGS: list the settings of the planner that do not have their defaults.
     pub settings: bool,
+    /// PLAN_ADVICE: show the advice that reproduces the plan.
+    pub plan_advice: bool,
     /// FORMAT: whether the output is text, JSON, YAML or XML.
     pub format: Format,
 }

@@ -25,8 +25,8 @@ use super::{
 use crate::{
     cost::{self, BYTE, ExtendedEstimate, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
     plan::{
-        Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, NearestScan, Node, NodeKind, Project, Scalar, Scan, ScanColumn,
-        Sort, SortKey,
+        Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, NearestScan, Node, NodeKind, Project, Scalar, Scan,
+        ScanColumn, Sort, SortKey,
     },
     predicate::{Predicate, has_parameter, operands},
 };

@@ -90,7 +90,15 @@ pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimato
     let relation = scan.relation.clone();
     let alias = scan.alias.clone();
     let filter = sort_by_cost(request.conditions);
-    let scan = SystemScan { relation, is_through_view: scan.is_through_view, alias, target: scan.target.clone(), columns, key, filter };
+    let scan = SystemScan {
+        relation,
+        is_through_view: scan.is_through_view,
+        alias,
+        target: scan.target.clone(),
+        columns,
+        key,
+        filter,
+    };
     Path { node: Node::new(NodeKind::SystemScan(scan), estimate), presorted: 0 }
 }
 

@@ -50,7 +50,9 @@ impl Binder<'_, '_> {
         let origin = if let Some(NonTableSource::Block(block)) = &source { block.origin.clone() } else { None };
         let (mut tree, values) = match source {
             Some(NonTableSource::Block(block)) => self.bind_subquery(block, &relation.name, position, mark.is_some()),
-            Some(NonTableSource::Leaf(tree, columns)) => (self.with_target(tree, &relation.name), self.column_exprs(&columns)),
+            Some(NonTableSource::Leaf(tree, columns)) => {
+                (self.with_target(tree, &relation.name), self.column_exprs(&columns))
+            }
             None => {
                 let (mut tree, mut scope) = match self.state.readable_table(relation.oid) {
                     Some(table) if !pg::oids::is_system(relation.oid) => self.bind_stored_table(relation, table)?,
@@ -214,7 +216,8 @@ impl Binder<'_, '_> {
         let target = self.state.new_target(&alias);
         let columns = registers.into_iter().zip(names).collect();
         let is_through_view = relation.permissions.check_as.is_some();
-        let scan = SystemScan { relation: system, is_through_view, alias, target, columns, key: None, filter: Vec::new() };
+        let scan =
+            SystemScan { relation: system, is_through_view, alias, target, columns, key: None, filter: Vec::new() };
         Ok((JoinTree::System(scan), scope))
     }
 

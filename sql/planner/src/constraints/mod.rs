@@ -120,7 +120,9 @@ fn permits_join(rule: &Rule, join: &JoinShape) -> bool {
     match rule {
         Rule::JoinOrder(order) => order.permits(&join.outer, &join.inner),
         Rule::JoinMethod(inner, strategy) if is_same_set(inner, &join.inner) => *strategy == join.strategy,
-        Rule::JoinMethod(inner, _) => !is_same_set(inner, &join.outer) && !splits_group(inner, &join.outer, &join.inner),
+        Rule::JoinMethod(inner, _) => {
+            !is_same_set(inner, &join.outer) && !splits_group(inner, &join.outer, &join.inner)
+        }
         _ => true,
     }
 }
@@ -190,7 +192,8 @@ impl PlanConstraints<'_> {
         };
 
         let rules = || self.steering.rules().filter(|_| join.is_nameable());
-        let is_advised = rules().any(|rule| matches!(rule, Rule::JoinMethod(inner, _) if is_same_set(inner, &join.inner)));
+        let is_advised =
+            rules().any(|rule| matches!(rule, Rule::JoinMethod(inner, _) if is_same_set(inner, &join.inner)));
         rules().filter(|rule| !permits_join(rule, join)).count() + usize::from(is_method_disabled && !is_advised)
     }
 
@@ -199,7 +202,9 @@ impl PlanConstraints<'_> {
         let disables = |method| self.steering.disables(method);
         match &*node.kind {
             _ if !self.steering.is_active() => false,
-            NodeKind::Scan(scan) => scan.sample.is_none() && self.disables_scan(&scan.target, &scan.table, &scan.access),
+            NodeKind::Scan(scan) => {
+                scan.sample.is_none() && self.disables_scan(&scan.target, &scan.table, &scan.access)
+            }
             NodeKind::Sort(sort) if sort.presorted > 0 => disables(PlanMethod::IncrementalSort),
             NodeKind::Sort(_) => disables(PlanMethod::Sort),
             NodeKind::Aggregate(aggregate) => {
@@ -233,7 +238,8 @@ impl PlanConstraints<'_> {
         // Advice that names a dropped index constrains nothing.
         let is_applicable = |rule: &Rule| match rule {
             Rule::Scan(rule) => scans.iter().any(|scan| {
-                is_about(rule, &scan.target, &scan.table) && self.scan_complies(rule, &scan.table, &scan.access).is_some()
+                is_about(rule, &scan.target, &scan.table)
+                    && self.scan_complies(rule, &scan.table, &scan.access).is_some()
             }),
             other => other.needs_row_executor(),
         };
@@ -248,7 +254,9 @@ impl PlanConstraints<'_> {
     fn avoids_columnar_method(self, node: &Node) -> bool {
         let disables = |method| self.steering.disables(method);
         let engine_is_disabled = match &*node.kind {
-            NodeKind::Scan(Scan { access: Access::Index(scan), .. }) if scan.is_ordered && disables(PlanMethod::Sort) => {
+            NodeKind::Scan(Scan { access: Access::Index(scan), .. })
+                if scan.is_ordered && disables(PlanMethod::Sort) =>
+            {
                 true
             }
             NodeKind::Scan(_) => disables(PlanMethod::SeqScan),

@@ -28,6 +28,8 @@ pub enum Property {
     Text(String),
     /// A number, with its count of decimal places.
     Number(f64, usize),
+    /// A whole number that a float could not hold exactly.
+    Integer(i64),
     /// A truth value.
     Bool(bool),
     /// A duration, shown in milliseconds.
@@ -96,6 +98,7 @@ impl Property {
                 _ => format!("{}.{:0places$}", *number as u64, 0),
             },
             Property::Number(number, places) => format!("{number:.places$}"),
+            Property::Integer(number) => number.to_string(),
             Property::Bool(truth) => truth.to_string(),
             Property::Time(time) => format!("{:.3}", time.as_secs_f64() * 1000.0),
             Property::List(items) | Property::Lines(items) => items.join(", "),

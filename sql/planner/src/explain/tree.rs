@@ -11,7 +11,10 @@ use pg::{
 use proto::KeyRange;
 
 use super::{ExplainNode, Options, Property, expression::ExprWriter};
-use crate::{constraints::PlanConstraints, plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan}};
+use crate::{
+    constraints::PlanConstraints,
+    plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan},
+};
 
 /// A plan together with everything that EXPLAIN needs to describe it.
 #[derive(Clone, Copy)]

@@ -185,8 +185,11 @@ pub(super) fn plan_full_join(
     let request = PathRequest { conditions: &[], needed: &needed, goal: &PathGoal::default() };
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
     let violations = |hashed: usize| {
-        let join =
-            JoinShape { outer: sides[1 - hashed].targets(), inner: sides[hashed].targets(), strategy: JoinStrategy::Hash };
+        let join = JoinShape {
+            outer: sides[1 - hashed].targets(),
+            inner: sides[hashed].targets(),
+            strategy: JoinStrategy::Hash,
+        };
         host.constraints().join_violations(&join)
     };
     let hashed = usize::from((violations(1), inputs[1].estimate.rows) <= (violations(0), inputs[0].estimate.rows));

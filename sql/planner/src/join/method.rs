@@ -93,7 +93,12 @@ impl JoinStep {
 impl JoinSearch<'_> {
     /// Returns all candidate plans that join one more relation, described by `step`, to the already joined relations
     /// `outer`.
-    pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: &Rc<JoinStep>, choice: MethodChoice) -> SqlResult<CandidateSet> {
+    pub(super) fn join_candidates(
+        &mut self,
+        outer: &CandidateSet,
+        step: &Rc<JoinStep>,
+        choice: MethodChoice,
+    ) -> SqlResult<CandidateSet> {
         let sorted = if outer.is_single { self.plan_sorted_lookup(step)? } else { None };
         let lookup = self.plan_lookup(step)?;
         let tries_all = choice == MethodChoice::All;
@@ -114,7 +119,13 @@ impl JoinSearch<'_> {
                 let estimate =
                     Estimate { rows, width, startup, total: total.max(startup) + rows * (test_cost + width * BYTE) };
                 let join = Some((Rc::clone(left), Rc::clone(step), method));
-                candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted, disabled_nodes: 0 }));
+                candidates.push(Rc::new(JoinCandidate {
+                    join,
+                    inner: Rc::clone(inner),
+                    estimate,
+                    presorted,
+                    disabled_nodes: 0,
+                }));
             };
 
             let outer_estimate = left.estimate;
@@ -254,7 +265,9 @@ impl JoinSearch<'_> {
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;
             let without_trips = |node: &Node| node.estimate.total - cost::batchable_cost(node);
             let constraints = self.host.constraints();
-            if (constraints.disabled_nodes(&node), without_trips(&node) * gain) < (constraints.disabled_nodes(&whole), without_trips(&whole)) {
+            if (constraints.disabled_nodes(&node), without_trips(&node) * gain)
+                < (constraints.disabled_nodes(&whole), without_trips(&whole))
+            {
                 plan = Some(Rc::new(node));
             }
         }

@@ -129,7 +129,11 @@ impl CandidateSet {
             let is_as_cheap = one.estimate.total <= other.estimate.total * FUZZ
                 && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ);
             one.presorted >= other.presorted
-                && if one.disabled_nodes == other.disabled_nodes { is_as_cheap } else { one.disabled_nodes < other.disabled_nodes }
+                && if one.disabled_nodes == other.disabled_nodes {
+                    is_as_cheap
+                } else {
+                    one.disabled_nodes < other.disabled_nodes
+                }
         };
         if !self.candidates.iter().any(|candidate| is_as_good(candidate, &new)) {
             self.candidates.retain(|candidate| !is_as_good(&new, candidate));
@@ -407,7 +411,9 @@ impl JoinSearch<'_> {
         sets.sort_by_cached_key(|(_, set)| {
             // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
             // joins.
-            let rank = |candidate: &Rc<JoinCandidate>| self.rank(candidate, cost::per_row(candidate.estimate, cost::GET, set.rows));
+            let rank = |candidate: &Rc<JoinCandidate>| {
+                self.rank(candidate, cost::per_row(candidate.estimate, cost::GET, set.rows))
+            };
             set.candidates.iter().map(rank).min()
         });
         sets.into_iter().take(count).collect()

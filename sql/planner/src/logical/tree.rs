@@ -69,7 +69,14 @@ pub(crate) fn with_placeholders(input: JoinTree, columns: Assignments) -> JoinTr
 /// Wraps a finished plan as a leaf of a join tree.
 pub(crate) fn planned_relation(node: Node, columns: Vec<ColumnId>, outer_columns: Vec<ColumnId>) -> JoinTree {
     let source = DerivedSource::Node(node);
-    JoinTree::Derived(DerivedRelation { source, target: None, columns, outer_columns, is_volatile: false, unique_keys: Vec::new() })
+    JoinTree::Derived(DerivedRelation {
+        source,
+        target: None,
+        columns,
+        outer_columns,
+        is_volatile: false,
+        unique_keys: Vec::new(),
+    })
 }
 
 pub(crate) fn for_each_subtree<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinTree)) {

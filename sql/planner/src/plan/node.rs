@@ -68,7 +68,15 @@ impl Node {
     /// Creates a node. The fields that the planner's last pass sets are left empty.
     pub fn new(kind: NodeKind, estimate: Estimate) -> Self {
         let kind = Box::new(kind);
-        Node { id: 0, kind, output: Vec::new(), outer_columns: Vec::new(), is_repeatable: false, estimate, target: None }
+        Node {
+            id: 0,
+            kind,
+            output: Vec::new(),
+            outer_columns: Vec::new(),
+            is_repeatable: false,
+            estimate,
+            target: None,
+        }
     }
 }
 

@@ -23,6 +23,26 @@ use super::{KeyPlan, run};
 /// Maximum number of points, ranges or regions listed for one scan. The rest are only counted.
 const MAX_LISTED_LINES: usize = 8;
 
+/// Returns the plan's operation, and its title in EXPLAIN.
+fn operation_and_title(plan: &KeyPlan) -> (&'static str, String) {
+    let (operation, preposition) = match plan {
+        KeyPlan::Read(_) => ("Select", "from"),
+        KeyPlan::Insert(_) => ("Insert", "on"),
+        KeyPlan::Modify(plan) if plan.assignments.is_some() => ("Update", "on"),
+        KeyPlan::Modify(_) => ("Delete", "on"),
+    };
+    (operation, format!("Key plan: {operation} {preposition} {}", plan.target().table.shown_name()))
+}
+
+/// Describes a key plan without its keys, for `flaredb.statement_plans`.
+pub fn outline(plan: &KeyPlan) -> String {
+    let (_, title) = operation_and_title(plan);
+    match plan.index() {
+        Some(index) => format!("{title} by index {}", index.descriptor.name),
+        None => title,
+    }
+}
+
 /// Returns the single EXPLAIN node of a statement that runs as direct key accesses.
 pub async fn node(
     plan: &KeyPlan,
@@ -31,13 +51,7 @@ pub async fn node(
     env: &Env<'_>,
 ) -> SqlResult<ExplainNode> {
     let table = &plan.target().table;
-    let (operation, preposition) = match plan {
-        KeyPlan::Read(_) => ("Select", "from"),
-        KeyPlan::Insert(_) => ("Insert", "on"),
-        KeyPlan::Modify(plan) if plan.assignments.is_some() => ("Update", "on"),
-        KeyPlan::Modify(_) => ("Delete", "on"),
-    };
-    let title = format!("Key plan: {operation} {preposition} {}", table.shown_name());
+    let (operation, title) = operation_and_title(plan);
     let mut node = ExplainNode::new("Key Plan").titled(title, "Operation", operation);
 
     let index = plan.index().map(|index| &index.descriptor.name);

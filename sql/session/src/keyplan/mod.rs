@@ -26,6 +26,7 @@ pub mod run;
 pub mod stored;
 
 use catalog::{Sequence, oids};
+use planner::advice::{PlanMethod, Steering};
 use scalar::Scalar;
 use syntax::row_lock::RowLockClause;
 use table::{codec::IndexCodec, write::Target};
@@ -57,14 +58,30 @@ impl KeyPlan {
         }
     }
 
+    fn selection(&self) -> Option<&Selection> {
+        match self {
+            KeyPlan::Read(plan) => Some(&plan.selection),
+            KeyPlan::Modify(plan) => Some(&plan.selection),
+            KeyPlan::Insert(_) => None,
+        }
+    }
+
     /// Returns the secondary index that the plan uses, if any.
     pub fn index(&self) -> Option<&IndexCodec> {
-        let selection = match self {
-            KeyPlan::Read(plan) => &plan.selection,
-            KeyPlan::Modify(plan) => &plan.selection,
-            KeyPlan::Insert(_) => return None,
-        };
-        self.target().indexes.get(selection.index?)
+        self.target().indexes.get(self.selection()?.index?)
+    }
+
+    /// Returns whether the statement must go to the planner, which alone understands advice and finds other scans.
+    pub fn is_ruled_out_by(&self, steering: &Steering) -> bool {
+        let is_scan_disabled = self.selection().is_some_and(|selection| {
+            let is_unbounded =
+                matches!(&selection.access, Access::Range { prefix, low: None, high: None } if prefix.is_empty());
+            let is_index_only = matches!(self, KeyPlan::Read(plan) if plan.is_index_only);
+            steering.disables(PlanMethod::IndexScan)
+                || (is_unbounded && steering.disables(PlanMethod::SeqScan))
+                || (is_index_only && steering.disables(PlanMethod::IndexOnlyScan))
+        });
+        is_scan_disabled || steering.has_advice()
     }
 
     /// Returns the oid of the index that the plan reads: a secondary index, or else the primary key.

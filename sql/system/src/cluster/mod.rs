@@ -10,6 +10,8 @@
 //!   flaredb.locks          one row per held or awaited row lock
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
+//!   flaredb.statement_plans    a row for each recent plan of such a statement
+//!   flaredb.stashed_advice     a row for each entry of an advice stash, and one for each empty stash
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
 //!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
 //!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service

@@ -74,6 +74,12 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 super::statements::add_statement_row(&mut rows, catalog, status);
             }
         }
+        View::StatementPlans => {
+            for status in &gateway::statement_statistics::fetch_plans(client).await? {
+                super::statements::add_plan_row(&mut rows, catalog, status);
+            }
+        }
+        View::StashedAdvice => super::statements::add_stash_rows(&mut rows, catalog)?,
         View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
         View::PreparedTransactions => super::prepared::add_rows(&mut rows, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,

@@ -178,6 +178,10 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
     assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
     assert_eq!(watcher.post("/api/plan", recorded("SELECT a")).status, 403);
+
+    let recent_plans = admin.post("/api/recent-plans", recorded("SELECT a")).body["plans"].take();
+    assert_eq!(recent_plans[0]["calls"], 1, "{recent_plans}");
+    assert!(!recent_plans.to_string().contains("app"), "an outline shows no values: {recent_plans}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

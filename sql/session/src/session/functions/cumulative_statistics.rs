@@ -12,7 +12,6 @@ use catalog::{
     types::Datum,
 };
 use gateway::Gateway;
-use kv::critical_path::PathMark;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
     counters::{Counter, SessionCounters, Totals},
@@ -21,8 +20,8 @@ use table::{
 };
 
 use crate::session::{
-    SessionView, TransactionAccess,
-    settings::{FETCH_CONSISTENCY_SETTING, SEARCH_PATH_SETTING, Settings, TrackFunctions},
+    TransactionAccess,
+    settings::{FETCH_CONSISTENCY_SETTING, Settings, TrackFunctions},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
@@ -359,7 +358,7 @@ impl StatisticsFunctions<'_> {
             [role, database, query_id] => {
                 let role_oid = role as u32;
                 let database_oid = database as u32;
-                Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
+                Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true, by_plan: false })
             }
             [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..of_database }),
             _ if let [Datum::Text(target)] = arguments => {
@@ -385,18 +384,4 @@ impl TransactionAccess<'_> {
             database_oid: self.backend.database.id,
         }
     }
-}
-
-/// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
-pub(crate) fn record_in_pg_stat_statements(
-    view: &SessionView<'_>,
-    sql: &str,
-    tag: &str,
-    (started, mark): (kv::Instant, PathMark),
-) {
-    let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-    let role_and_database = (view.snapshot().user(), oids::database(view.backend.database.id));
-    let search_path = view.settings.show(SEARCH_PATH_SETTING).unwrap_or_default();
-    let time = view.gateway.config().clock.now().since(started);
-    view.gateway.statements().record(role_and_database, (sql, search_path), rows, time, mark.round_trips());
 }

@@ -2,6 +2,7 @@
 //!
 //! Functions that only read the catalog are in `system::functions`.
 
+mod advice_stash;
 pub(super) mod cumulative_statistics;
 mod integrity;
 pub(super) mod large_objects;
@@ -77,6 +78,9 @@ impl Session {
                 Ok(void_datum())
             }
             "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.settings.invoker_role_oid()))),
+            "pg_create_advice_stash" | "pg_drop_advice_stash" | "pg_set_stashed_advice" => {
+                Box::pin(self.change_advice_stash(name, arguments)).await.map(|()| void_datum())
+            }
             "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void_datum())

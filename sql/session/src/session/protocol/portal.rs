@@ -2,14 +2,13 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, OnceLock},
 };
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
-use kv::critical_path::PathMark;
 use syntax::Command;
 
 use super::step::{RowBatch, RowShape, Step};
@@ -18,7 +17,10 @@ use crate::{
     keyplan::{by_index::IndexRead, run::RangeScan},
     plan::{Analysis, StatementPlan},
     session::{
-        copy::CopyOut, host::tables::CreationInfo, query::query_portal::ExecutorRowSource, utility::UtilityStatement,
+        copy::CopyOut,
+        host::tables::CreationInfo,
+        query::{counted_run::CountedRun, query_portal::ExecutorRowSource},
+        utility::UtilityStatement,
     },
 };
 
@@ -49,6 +51,8 @@ pub(crate) struct PreparedStatement {
     pub message_offset: u32,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<dyn UtilityStatement>>,
+    /// The result of [`PreparedStatement::query_id`], once somebody has needed it.
+    pub query_id: OnceLock<i64>,
 }
 
 impl PreparedStatement {
@@ -66,7 +70,13 @@ impl PreparedStatement {
             sql_offset: 0,
             message_offset: 0,
             utility: None,
+            query_id: OnceLock::new(),
         }
+    }
+
+    /// Returns the id under which the statement is counted, and under which its advice is stashed.
+    pub(crate) fn query_id(&self) -> i64 {
+        *self.query_id.get_or_init(|| syntax::normalise::query_id(&self.sql))
     }
 }
 
@@ -103,8 +113,8 @@ pub(crate) struct Portal {
     pub rule_rows: RuleSelectDestination,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
-    /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
-    pub started: Option<(kv::Instant, PathMark)>,
+    /// The measurement of the statement; `None` unless `pg_stat_statements` is collecting statistics.
+    pub counted_run: Option<CountedRun>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
 }
@@ -175,7 +185,7 @@ impl Portal {
             starts_at_bind: false,
             is_streaming: false,
             resumed_rows: None,
-            started: None,
+            counted_run: None,
             savepoints: 0,
         }
     }

@@ -90,11 +90,17 @@ impl StatementPreparer<'_> {
     ///
     /// - the plan's index is newer than the transaction's snapshot,
     /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite,
-    /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply, or
-    /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
+    /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply,
+    /// - the portal is started at Bind ([`Portal::starts_at_bind`]), or
+    /// - there is advice for the statement, or a setting disables the plan's kind of scan.
     fn replan_unusable_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
         if portal.starts_at_bind || (portal.result_form != ResultForm::Rows && !plan.writes()) {
+            return self.replan_for_executor(portal, catalog);
+        }
+
+        let steering = self.access.settings.steering_for(catalog.roles(), || portal.prepared.query_id())?;
+        if steering.is_active() && plan.is_ruled_out_by(&steering) {
             return self.replan_for_executor(portal, catalog);
         }
 

@@ -167,6 +167,8 @@ impl Session {
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
         let started = self.start_portal(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;
+        // As in PostgreSQL, the run counts for the prepared statement, whose query id also selects its advice.
+        outer.counted_run = portal.counted_run;
         started
     }
 }

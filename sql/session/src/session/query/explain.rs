@@ -14,11 +14,12 @@ use executor::{
     plan_cache::{CachedPlan, CachedQuery},
 };
 use futures::future::BoxFuture;
-use gateway::Gateway;
+use gateway::{Gateway, statement_statistics};
 use kv::{RoundTrips, critical_path::PathMark};
 use pg::Value;
 use planner::{
-    explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
+    constraints::{PlanConstraints, generate_advice},
+    explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Properties, Property},
     plan::{ColumnarOperator, Estimate, Instrumentation},
 };
 use proto::KeyRange;
@@ -39,6 +40,10 @@ use crate::{
             portal::{CommandTag, CursorOptions, Portal, PortalState, RunningStatement},
             step::RowShape,
         },
+        settings::{
+            COMPUTE_QUERY_ID_SETTING,
+            steering::{ALWAYS_EXPLAIN_ADVICE_SETTING, STASH_NAME_SETTING},
+        },
     },
 };
 
@@ -47,6 +52,8 @@ struct ExplainedQuery {
     plan: ExplainNode,
     execution_time: Duration,
     round_trips: RoundTrips,
+    /// The feedback on the supplied advice, and the generated advice, as far as they are shown.
+    advice: Properties,
 }
 
 impl Session {
@@ -214,6 +221,7 @@ impl Session {
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
+        let query_id = (options.verbose && self.shows_query_id()).then(|| portal.prepared.query_id());
 
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
@@ -232,7 +240,7 @@ impl Session {
             _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
         };
 
-        let with_summary = |ExplainedQuery { plan, execution_time: time, round_trips: trips }| {
+        let with_summary = |ExplainedQuery { plan, execution_time: time, round_trips: trips, advice }| {
             let summary = [
                 options.analyze.then(|| ("Total Round Trips", Property::from(trips.requests()))),
                 Some(("Planning Time", Property::Time(planning_time))),
@@ -241,9 +249,21 @@ impl Session {
             let settings =
                 options.settings.then(|| ("Settings", Property::Pairs(self.settings.non_default_planner_settings())));
             let summary = summary.into_iter().flatten().filter(|_| options.summary);
-            ExplainQuery { plan, summary: settings.into_iter().chain(summary).collect() }
+            let query_id = query_id.map(|id| ("Query Identifier", Property::Integer(id)));
+            ExplainQuery { plan, summary: settings.into_iter().chain(query_id).chain(advice).chain(summary).collect() }
         };
         Ok(reports.into_iter().map(with_summary).collect())
+    }
+
+    /// Returns whether EXPLAIN VERBOSE shows the query id. By default it does if something makes use of query ids.
+    fn shows_query_id(&self) -> bool {
+        match self.settings.show(COMPUTE_QUERY_ID_SETTING) {
+            Ok("auto") => {
+                statement_statistics::are_counted(&self.catalog.current())
+                    || self.settings.show(STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
+            }
+            value => matches!(value, Ok("on")),
+        }
     }
 
     /// Explains one query of the executor, by `plan` if it has one. With ANALYZE, first runs it and discards its rows.
@@ -286,6 +306,18 @@ impl Session {
             }
         }
 
+        let constraints = PlanConstraints { steering: &plan.steering, catalog: query.catalog() };
+        let mut advice = Properties::new();
+        if plan.steering.has_advice() && (options.plan_advice || self.settings.is_on(ALWAYS_EXPLAIN_ADVICE_SETTING)) {
+            advice.push(("Supplied Plan Advice", Property::Paragraph(constraints.feedback(&plan))));
+        }
+        if options.plan_advice
+            && let lines = generate_advice(&plan)
+            && !lines.is_empty()
+        {
+            advice.push(("Generated Plan Advice", Property::Paragraph(lines)));
+        }
+
         let scope = HostScope { query: Some(query), ..HostScope::default() };
         let catalog = self.snapshot();
         let plan = self.with_runtime(query.statement().catalog(), scope, |host, runtime| {
@@ -296,10 +328,18 @@ impl Session {
                 lines.unwrap_or_else(|error| vec![format!("Regions unknown: {}", error.message)])
             };
             let instrumentation = &executor.state.instrumentation;
-            Ok(PlanExplainer { plan: &plan, options, runtime, parameters, instrumentation, regions: &regions }
-                .explain())
+            Ok(PlanExplainer {
+                plan: &plan,
+                constraints,
+                options,
+                runtime,
+                parameters,
+                instrumentation,
+                regions: &regions,
+            }
+            .explain())
         })?;
-        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips })
+        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips, advice })
     }
 
     /// Returns the planner's estimate for the statement of a portal that has a key plan. Clients such as `postgres_fdw`
@@ -334,7 +374,7 @@ impl Session {
         let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         if !options.analyze {
-            return Ok(ExplainedQuery { plan, execution_time: Duration::ZERO, round_trips: trips });
+            return Ok(ExplainedQuery { plan, execution_time: Duration::ZERO, round_trips: trips, advice: Vec::new() });
         }
 
         self.transaction.round_trips = Some(trips.clone());
@@ -352,7 +392,7 @@ impl Session {
         let time = time_since(&self.gateway, start_time);
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
-        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips })
+        Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips, advice: Vec::new() })
     }
 }
 

@@ -5,6 +5,7 @@
 //!   lock_query_tables ─► start_query ─► fetch_rows, fetch_rows, … ─► finish
 //! ```
 
+pub(super) mod counted_run;
 pub(super) mod create_as;
 mod execute_arguments;
 mod explain;
@@ -26,6 +27,7 @@ use executor::{
 use pg::{CallScope, Runtime, Value};
 use planner::{
     PlanRequest,
+    advice::Steering,
     plan::{ColumnarMode, Plan},
 };
 use proto::Timestamp;
@@ -58,6 +60,8 @@ pub(super) struct QueryOptions {
     pub may_commit: bool,
     /// Whether the caller takes the columnar engine's batches as they are.
     pub takes_batches: bool,
+    /// The settings and advice for a client's statement, which may have stashed advice. `None` for those of the session.
+    pub steering: Option<Steering>,
 }
 
 /// A query that has started. After an error it must be dropped.
@@ -80,7 +84,7 @@ pub struct RunningQuery {
 struct SessionPlanMaker<'a> {
     session: &'a mut Session,
     query: &'a CachedQuery,
-    settings: PlanSettings,
+    settings: &'a PlanSettings,
     /// The query's parameter values in the current execution.
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
@@ -135,6 +139,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
                         .filter(|_| settings.columnar != ColumnarMode::Off)
                         .map(|engine| (engine, settings.columnar)),
                     wanted_rows: settings.wanted_rows.map(|rows| rows as f64),
+                    steering: &settings.steering,
                     read_ts,
                     has_dead_rows,
                 })?;
@@ -188,7 +193,8 @@ impl Session {
             ColumnarMode::Auto if options.takes_batches => ColumnarMode::AutoForBatches,
             mode => mode,
         };
-        let settings = PlanSettings { columnar, wanted_rows: options.demand.rows() };
+        let steering = options.steering.as_ref().unwrap_or(self.settings.steering()).clone();
+        let settings = &PlanSettings { columnar, wanted_rows: options.demand.rows(), steering };
 
         let mut maker =
             SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };

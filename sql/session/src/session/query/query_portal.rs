@@ -312,7 +312,8 @@ impl Session {
 
         let demand = portal.expected_row_demand();
         let takes_batches = portal.accepts_columnar_batches(statement);
-        let options = QueryOptions { demand, takes_batches, ..QueryOptions::default() };
+        let steering = Some(self.settings.steering_for(self.snapshot().roles(), || portal.prepared.query_id())?);
+        let options = QueryOptions { demand, takes_batches, steering, ..QueryOptions::default() };
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
 

@@ -15,20 +15,18 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 use gateway::{statement_statistics, thread};
-use kv::critical_path::PathMark;
 use pg::control::ControlStatement;
 use table::{
     counters::Counter,
     write::{Isolation, RowLocking},
 };
 
-use super::query_portal::BoundPlan;
+use super::{counted_run::CountedRun, query_portal::BoundPlan};
 use crate::{
     keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
     session::{
         Session, Step, TransactionAccess,
-        functions::cumulative_statistics::record_in_pg_stat_statements,
         protocol::{
             portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
             step::{RowBatch, RowShape},
@@ -93,9 +91,9 @@ impl Session {
             self.transaction.check_not_failed()?;
         }
 
-        // `pg_stat_statements` needs the start time, and a mark from which it counts round trips.
         let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
-        portal.started = is_counted.then(|| (self.gateway.config().clock.now(), PathMark::now()));
+        portal.counted_run =
+            is_counted.then(|| CountedRun::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
 
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_query_or_dml(portal, last).await;
@@ -297,6 +295,9 @@ impl Session {
 
         let bound = self.lock_tables_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
+        if let Some(run) = &mut portal.counted_run {
+            run.set_plan(&plan, bound.plan.as_ref());
+        }
 
         if let Some(as_of_time) = &plan.as_of {
             self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
@@ -683,8 +684,8 @@ impl Session {
             self.commit().await?;
         }
 
-        if let (Some(started), Some(tag)) = (portal.started, &tag) {
-            record_in_pg_stat_statements(&self.view(), &portal.prepared.sql, tag, started);
+        if let (Some(run), Some(tag)) = (&portal.counted_run, &tag) {
+            run.finish(&self.view(), tag);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }

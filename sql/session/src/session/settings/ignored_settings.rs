@@ -2,23 +2,21 @@
 //! I/O.
 //!
 //! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
-//! PostgreSQL 18. No setting that would change a result is among them, except that `enable_indexscan = off` makes a
-//! search of a vector index exact.
+//! PostgreSQL 18. No setting that would change a result is among them.
 
 use std::sync::LazyLock;
 
 /// Boolean settings, as `name=default`.
 const BOOL_SETTINGS: &str = "\
-    debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off enable_async_append=on \
-    enable_bitmapscan=on enable_gathermerge=on enable_hashagg=on enable_hashjoin=on enable_incremental_sort=on \
-    enable_indexonlyscan=on enable_indexscan=on enable_material=on enable_memoize=on enable_mergejoin=on enable_nestloop=on \
-    enable_parallel_append=on enable_parallel_hash=on enable_partition_pruning=on enable_partitionwise_aggregate=off \
-    enable_partitionwise_join=off enable_seqscan=on enable_sort=on enable_tidscan=on exit_on_error=off jit_dump_bitcode=off \
-    jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
-    log_planner_stats=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
-    trace_sort=off track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
-    wal_init_zero=on wal_recycle=on enable_distinct_reordering=on enable_group_by_reordering=on enable_presorted_aggregate=on \
-    enable_self_join_elimination=on log_lock_failures=off md5_password_warnings=on track_cost_delay_timing=off vacuum_truncate=on";
+    debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off \
+    enable_async_append=on enable_gathermerge=on enable_mergejoin=on enable_parallel_append=on \
+    enable_parallel_hash=on enable_partitionwise_aggregate=off enable_partitionwise_join=off exit_on_error=off \
+    jit_dump_bitcode=off jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
+    log_planner_stats=off log_statement_stats=off parallel_leader_participation=on trace_notify=off trace_sort=off \
+    track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on wal_init_zero=on \
+    wal_recycle=on enable_distinct_reordering=on enable_group_by_reordering=on enable_presorted_aggregate=on \
+    enable_self_join_elimination=on log_lock_failures=off md5_password_warnings=on track_cost_delay_timing=off \
+    vacuum_truncate=on";
 
 /// Numeric settings with an optional unit, as `name=default`.
 const NUMERIC_SETTINGS: &str = "\
@@ -40,7 +38,7 @@ const NUMERIC_SETTINGS: &str = "\
 
 /// Enum settings, as `name=default:allowed,values`.
 const ENUM_SETTINGS: &str = "\
-    compute_query_id=auto:auto,regress,on,off constraint_exclusion=partition:partition,on,off \
+    constraint_exclusion=partition:partition,on,off \
     default_toast_compression=pglz:pglz,lz4 debug_parallel_query=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
@@ -171,7 +169,7 @@ mod tests {
     #[test]
     fn values_are_checked() {
         let value = |name: &str, value: &str| find(name).unwrap().canonical_value(value);
-        assert_eq!(value("enable_seqscan", "FALSE").as_deref(), Some("off"));
+        assert_eq!(value("enable_mergejoin", "FALSE").as_deref(), Some("off"));
         assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
         assert_eq!(value("debug_parallel_query", "1").as_deref(), Some("on"));

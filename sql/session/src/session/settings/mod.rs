@@ -10,6 +10,7 @@ mod ignored_settings;
 pub(super) mod log_settings;
 mod schema_listing;
 pub(super) mod start_options;
+pub(super) mod steering;
 mod system;
 mod time_zone;
 pub(super) mod values;
@@ -29,7 +30,10 @@ use catalog::{
     types::FormatSettings,
 };
 use executor::plan_cache::PlanCacheMode;
-use planner::plan::ColumnarMode;
+use planner::{
+    advice::{Advice, PlanMethod, Steering},
+    plan::ColumnarMode,
+};
 use table::write::Isolation;
 
 use self::{
@@ -90,6 +94,8 @@ enum SettingKind {
     BytesOrUnlimited,
     /// A number from 0 to 1.
     Fraction,
+    /// A string of plan advice.
+    Advice,
     /// A seed for `random()`, which is not kept.
     Seed,
 }
@@ -206,6 +212,23 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     ),
     define_setting(STATISTICS_TARGET_SETTING, "100", SettingKind::Integer(1, 10_000), false),
     define_setting(FETCH_CONSISTENCY_SETTING, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
+    define_setting("enable_bitmapscan", "on", BOOL_KIND, false),
+    define_setting("enable_hashagg", "on", BOOL_KIND, false),
+    define_setting("enable_hashjoin", "on", BOOL_KIND, false),
+    define_setting("enable_incremental_sort", "on", BOOL_KIND, false),
+    define_setting("enable_indexonlyscan", "on", BOOL_KIND, false),
+    define_setting("enable_indexscan", "on", BOOL_KIND, false),
+    define_setting("enable_material", "on", BOOL_KIND, false),
+    define_setting("enable_memoize", "on", BOOL_KIND, false),
+    define_setting("enable_nestloop", "on", BOOL_KIND, false),
+    define_setting("enable_partition_pruning", "on", BOOL_KIND, false),
+    define_setting("enable_seqscan", "on", BOOL_KIND, false),
+    define_setting("enable_sort", "on", BOOL_KIND, false),
+    define_setting("enable_tidscan", "on", BOOL_KIND, false),
+    define_setting(steering::ADVICE_SETTING, "", SettingKind::Advice, false),
+    define_setting(steering::ALWAYS_EXPLAIN_ADVICE_SETTING, "on", BOOL_KIND, false),
+    define_setting(steering::STASH_NAME_SETTING, "", SettingKind::Free, false),
+    define_setting(COMPUTE_QUERY_ID_SETTING, "auto", SettingKind::OneOf(&["auto", "regress", "on", "off"]), false),
     define_setting("track_counts", "on", BOOL_KIND, false),
     define_setting("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
     define_setting(SEED_SETTING, "unavailable", SettingKind::Seed, false),
@@ -272,6 +295,8 @@ pub(super) const TEXT_SEARCH_CONFIG_SETTING: &str = "default_text_search_config"
 pub(super) const STATISTICS_TARGET_SETTING: &str = "default_statistics_target";
 /// The setting that says how long a transaction keeps the cumulative statistics that it has read.
 pub(super) const FETCH_CONSISTENCY_SETTING: &str = "stats_fetch_consistency";
+/// The setting that says whether EXPLAIN VERBOSE shows the query id.
+pub(super) const COMPUTE_QUERY_ID_SETTING: &str = "compute_query_id";
 /// The setting whose assignment calls `setseed`.
 pub(super) const SEED_SETTING: &str = "seed";
 /// The setting that limits the prepared transactions of the cluster. Only ALTER SYSTEM changes it.
@@ -330,6 +355,8 @@ pub struct Settings {
     pub(super) socket_settings: ConnectionSettings,
     /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
     is_plpgsql_prefix_reserved: bool,
+    /// The parsed `enable_…` settings and `pg_plan_advice.advice`.
+    steering: Steering,
 }
 
 /// The functions whose calls are counted: the values of `track_functions`.
@@ -537,6 +564,7 @@ impl Default for Settings {
             alter_system_values: None,
             socket_settings: ConnectionSettings::parse(default),
             is_plpgsql_prefix_reserved: false,
+            steering: Steering::default(),
         }
     }
 }
@@ -1010,6 +1038,8 @@ impl Settings {
             "xmlbinary" | "xmloption" => self.copy_custom_to_format_settings(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
+            steering::ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
+            name if let Some(method) = PlanMethod::of_setting(name) => self.steering.set_enabled(method, value == "on"),
             name if log_settings::LOG_SETTING_NAMES.contains(&name) => {
                 self.parsed.log = LogSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
@@ -1026,6 +1056,7 @@ impl Settings {
         Ok(match row.kind {
             SettingKind::Fixed => return Err(read_only_setting_error(row.name)),
             SettingKind::Free => value.to_owned(),
+            SettingKind::Advice => Advice::parse(value).map(|_| value.to_owned())?,
             SettingKind::Seed => parse_seed(value).map(|_| row.default.to_owned())?,
             SettingKind::DefaultOnly
                 if row.name == WITH_OIDS_SETTING && ignored_settings::parse_bool(value) == Some(true) =>

@@ -33,6 +33,7 @@ impl UtilityStatement for LoadStatement {
                         session.outbox.add_notice(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
                     }
                 }
+                "pg_plan_advice" => {}
                 library if pg::extensions::named(library).is_some() => {}
                 library => return Err(SqlError::unsupported(format!("LOAD of the library \"{library}\""))),
             }

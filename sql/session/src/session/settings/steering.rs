@@ -1,0 +1,37 @@
+//! The settings that steer the planner: `enable_…`, and those of `pg_plan_advice` and `pg_stash_advice`. Pure logic,
+//! without I/O.
+
+use catalog::{Roles, error::SqlResult};
+use planner::advice::{Advice, Steering};
+
+use super::Settings;
+
+/// The setting with advice for every statement of the session.
+pub(super) const ADVICE_SETTING: &str = "pg_plan_advice.advice";
+/// The setting that makes EXPLAIN show the supplied advice without the option PLAN_ADVICE.
+pub(crate) const ALWAYS_EXPLAIN_ADVICE_SETTING: &str = "pg_plan_advice.always_explain_supplied_advice";
+/// The setting that names the stash in which the session looks up the advice for a query id.
+pub(crate) const STASH_NAME_SETTING: &str = "pg_stash_advice.stash_name";
+
+impl Settings {
+    /// Returns the settings and the advice for any statement, without regard to a stash.
+    pub(crate) fn steering(&self) -> &Steering {
+        &self.steering
+    }
+
+    /// Returns the settings and the advice for a client's statement. The session's own advice hides that of its stash,
+    /// so that an operator can try another plan. `query_id` is called only if the stash has entries.
+    pub(crate) fn steering_for(&self, roles: &Roles, query_id: impl FnOnce() -> i64) -> SqlResult<Steering> {
+        let mut steering = self.steering.clone();
+        if roles.advice_stashes.is_empty() || steering.has_advice() {
+            return Ok(steering);
+        }
+
+        let name = self.show(STASH_NAME_SETTING)?;
+        let stash = roles.advice_stashes.iter().find(|stash| stash.name == name && !stash.advice.is_empty());
+        if let Some(advice) = stash.and_then(|stash| stash.advice.get(&query_id())) {
+            steering.set_advice(Advice::parse(advice)?);
+        }
+        Ok(steering)
+    }
+}
