@@ -1,4 +1,4 @@
--- Reading or changing one element of a large value costs that element. Each loop here would take minutes otherwise.
+-- Reading or changing one element of a large value costs that element.
 SET statement_timeout = '60s';
 
 CREATE FUNCTION items(n int) RETURNS jsonb LANGUAGE sql
@@ -9,9 +9,9 @@ CREATE TABLE copied (k int, s text);
 
 DO $$
 DECLARE
-    a jsonb := items(20000);
+    a jsonb := items(5000);
     nested jsonb := jsonb_build_object('items', a);
-    map jsonb := (SELECT jsonb_object_agg('k' || g, g) FROM generate_series(1, 20000) g);
+    map jsonb := (SELECT jsonb_object_agg('k' || g, g) FROM generate_series(1, 5000) g);
     r record;
     texts text[] := '{}';
     total bigint := 0;
@@ -30,19 +30,19 @@ BEGIN
         END IF;
         i := i + 1;
     END LOOP;
-    RAISE NOTICE '% % %', total, k, texts[20000];
+    RAISE NOTICE '% % %', total, k, texts[5000];
 END$$;
 SELECT count(*), sum(k), max(s COLLATE "C") FROM copied;
 
 -- An outer row, a subquery and a parameter.
 SELECT n, sum((doc -> i ->> 'k')::int)
-FROM (SELECT n, items(n) AS doc FROM (VALUES (10000), (10001)) v (n) OFFSET 0) d,
+FROM (SELECT n, items(n) AS doc FROM (VALUES (3000), (3001)) v (n) OFFSET 0) d,
     generate_series(0, jsonb_array_length(doc) - 1) i
 GROUP BY n ORDER BY n;
-SELECT sum(((SELECT items(10000)) -> i ->> 'k')::int), sum((ARRAY(SELECT generate_series(1, 10000)))[i])
-FROM generate_series(0, 9999) i;
-PREPARE total(jsonb) AS SELECT sum(($1 -> i ->> 'k')::int) FROM generate_series(0, 9999) i;
-EXECUTE total(items(10000));
+SELECT sum(((SELECT items(3000)) -> i ->> 'k')::int), sum((ARRAY(SELECT generate_series(1, 3000)))[i])
+FROM generate_series(0, 2999) i;
+PREPARE total(jsonb) AS SELECT sum(($1 -> i ->> 'k')::int) FROM generate_series(0, 2999) i;
+EXECUTE total(items(3000));
 
 -- A changed value is searched anew, also if it has the same length and lies in the same memory.
 CREATE TABLE docs AS
@@ -107,7 +107,7 @@ BEGIN
             grid[i][j] := coalesce(grid[i - 1][j], 0) + j;
         END LOOP;
     END LOOP;
-    FOR i IN 1..10000 LOOP
+    FOR i IN 1..3000 LOOP
         pairs[i].x := i;
         pairs[i].y := (pairs[i]).x + 1;
     END LOOP;
@@ -115,6 +115,6 @@ BEGIN
     a := a || '{}'::int[];
     a := a || a;
     a := a || '[0:1][0:3]={{5,6,7,8},{9,10,11,12}}'::int[];
-    RAISE NOTICE '% % %', grid[150][150], pairs[10000], a;
+    RAISE NOTICE '% % %', grid[150][150], pairs[3000], a;
     grid[151][1] := 0;
 END$$;

@@ -13,6 +13,7 @@ use ddl::{table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 
+use super::execute_arguments::Arguments;
 use super::explain::without_key_plan;
 use crate::session::{
     Session, StatementPreparer, TransactionAccess,
@@ -49,9 +50,9 @@ impl Session {
             let outcome = if is_execute && self.skip_if_exists(&create.table)? {
                 CreateAsOutcome::Nothing
             } else {
-                let (create, types, params) = self.inline_prepared_query(create, types, params).await?;
+                let (create, types, arguments) = self.inline_prepared_query(create, types, params).await?;
                 let is_view = false;
-                self.create_and_fill_table(&create, &types, &params, is_view).await?
+                self.create_and_fill_table(&create, &types, arguments, is_view).await?
             };
             if single {
                 self.commit().await?;
@@ -72,7 +73,7 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
-        params: &[Datum],
+        arguments: Arguments,
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
         let Some(name) = self.create_result_table(create, types, is_view).await? else {
@@ -82,7 +83,7 @@ impl Session {
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
             let (text, insert) = build_fill_insert(create, &name)?;
-            CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
+            CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)
         } else {
             CreateAsOutcome::Empty
         };
@@ -119,15 +120,15 @@ impl Session {
         create: &CreateTableAs,
         types: &[PgType],
         params: &[Datum],
-    ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
+    ) -> SqlResult<(CreateTableAs, Vec<PgType>, Arguments)> {
         match parse_one(&create.query)? {
             Command::Execute(execute) => {
                 let bound = self.bind_execute_arguments(&execute).await;
-                let (prepared, params) = bound.map_err(|error| error.shifted(create.query_at as u32))?;
+                let (prepared, arguments) = bound.map_err(|error| error.shifted(create.query_at as u32))?;
                 let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
-                Ok((create, prepared.plan.param_types.clone(), params))
+                Ok((create, prepared.plan.param_types.clone(), arguments))
             }
-            _ => Ok((create.clone(), types.to_vec(), params.to_vec())),
+            _ => Ok((create.clone(), types.to_vec(), Arguments::of(params))),
         }
     }
 
@@ -199,11 +200,11 @@ impl Session {
         text: String,
         insert: Command,
         types: &[PgType],
-        params: &[Datum],
+        arguments: Arguments,
     ) -> SqlResult<u64> {
         let prepared = self.preparer().prepare_command(text, insert, types.to_vec())?;
-        let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
-        self.start_portal(&mut portal, false).await?.inserted_row_count()
+        let mut portal = Portal::new(Arc::new(prepared), arguments.values);
+        self.start_portal_with_view(&mut portal, false, arguments.view).await?.inserted_row_count()
     }
 }
 

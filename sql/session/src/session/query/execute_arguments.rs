@@ -26,6 +26,21 @@ use crate::{
     },
 };
 
+/// The values of a statement's parameters.
+#[derive(Clone, Default)]
+pub(crate) struct Arguments {
+    pub values: Vec<Datum>,
+    /// If computing the values may have written rows: the transaction as it was before. The statement must not see them.
+    pub view: Option<kv::Txn>,
+}
+
+impl Arguments {
+    /// Wraps values that have been computed without a write.
+    pub fn of(values: &[Datum]) -> Self {
+        Arguments { values: values.to_vec(), view: None }
+    }
+}
+
 /// Analyses the arguments as a query that returns one row of the parameters' `types`. Fails with 42804 if no assignment
 /// cast gives such a type, and with 0A000 for a subquery.
 fn analyze_arguments(
@@ -98,7 +113,7 @@ impl Session {
     }
 
     /// Computes the arguments in the executor, within the transaction that will run the prepared statement.
-    async fn eval_arguments(&mut self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Vec<Datum>> {
+    async fn eval_arguments(&mut self, execute: &ExecuteStatement, types: &[PgType]) -> SqlResult<Arguments> {
         // The executor runs only on the session's dedicated thread. Analyse again if the catalog changes during a lock
         // wait.
         thread::enter().await?;
@@ -111,6 +126,13 @@ impl Session {
             }
         };
 
+        let mut view = None;
+        if query.statement().calls_users() && query.statement().is_volatile() {
+            // Once the transaction has begun, READ COMMITTED takes the snapshot only after the statement's table locks.
+            self.transaction().kv_txn_for_locks().await?;
+            view = Some(self.transaction().txn().await?.as_statement());
+        }
+
         let mut datums = Vec::with_capacity(types.len());
         self.run_query(&query, Vec::new(), QueryOptions::default(), |executor, _| {
             for (value, pg_type) in executor.row().zip(types) {
@@ -119,32 +141,32 @@ impl Session {
             // There is only one row, so ask for no more.
             Ok(false)
         })?;
-        Ok(datums)
+        Ok(Arguments { values: datums, view })
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
     pub(crate) async fn bind_execute_arguments(
         &mut self,
         execute: &ExecuteStatement,
-    ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+    ) -> SqlResult<(Arc<PreparedStatement>, Arguments)> {
         let ExecuteStatement { name, arguments, .. } = execute;
         let prepared = self.preparer().lookup_and_revalidate(name)?;
         let types = &prepared.plan.param_types;
 
         // As in PostgreSQL, a statement without parameters ignores any arguments.
         if types.is_empty() {
-            return Ok((prepared, Vec::new()));
+            return Ok((prepared, Arguments::default()));
         }
         if arguments.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
                 .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
         }
 
-        let params = match self.eval_literal_arguments(execute, types)? {
-            Some(params) => params,
+        let arguments = match self.eval_literal_arguments(execute, types)? {
+            Some(values) => Arguments { values, view: None },
             None => self.eval_arguments(execute, types).boxed().await?,
         };
-        Ok((prepared, params))
+        Ok((prepared, arguments))
     }
 
     /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
@@ -154,7 +176,7 @@ impl Session {
         outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.bind_execute_arguments(execute).await?;
+        let (prepared, arguments) = self.bind_execute_arguments(execute).await?;
         let is_runnable = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !is_runnable {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
@@ -164,8 +186,8 @@ impl Session {
         let formats = outer.formats.clone();
         let is_paged = outer.is_paged;
         let rule_rows = outer.rule_rows.clone();
-        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        let started = self.start_portal(&mut portal, single).await;
+        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, arguments.values) };
+        let started = self.start_portal_with_view(&mut portal, single, arguments.view).await;
         outer.rule_rows = portal.rule_rows;
         // As in PostgreSQL, the run counts for the prepared statement, whose query id also selects its advice.
         outer.counted_run = portal.counted_run;

@@ -8,11 +8,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     types::{Datum, PgType, values},
 };
-use executor::{
-    Executor,
-    execution::Demand,
-    plan_cache::{CachedPlan, CachedQuery},
-};
+use executor::{Executor, execution::Demand, plan_cache::CachedQuery};
 use futures::future::BoxFuture;
 use gateway::{Gateway, statement_statistics};
 use kv::{RoundTrips, critical_path::PathMark};
@@ -29,6 +25,8 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 use super::{
     QueryOptions,
     create_as::{allow_owner_to_fill, build_fill_insert, is_create_as_execute, set_table_access_control},
+    execute_arguments::Arguments,
+    query_portal::BoundPlan,
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -108,9 +106,9 @@ impl Session {
             // A key plan needs the values of its parameters.
             command if explain.is_generic => {
                 let inner = InnerStatement { command: without_key_plan(command), ..explain.inner.clone() };
-                Box::pin(self.explain_inner_statement(&inner, types, &[], explain.options)).await
+                Box::pin(self.explain_inner_statement(&inner, types, Arguments::default(), explain.options)).await
             }
-            _ => self.explain_inner_statement(&explain.inner, types, params, explain.options).await,
+            _ => self.explain_inner_statement(&explain.inner, types, Arguments::of(params), explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
 
@@ -140,7 +138,7 @@ impl Session {
         &mut self,
         inner: &InnerStatement,
         types: &[PgType],
-        params: &[Datum],
+        arguments: Arguments,
         options: Options,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let start_time = self.gateway.config().clock.now();
@@ -148,21 +146,24 @@ impl Session {
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         self.preparer().queue_analysis_notices(&prepared, inner.at);
 
+        let Arguments { values: params, mut view } = arguments;
         let portal = match &inner.command {
             Command::Execute(execute) => {
                 let bound = self.bind_execute_arguments(execute).await.map_err(|error| error.shifted(inner.at));
-                bound.map(|(prepared, params)| Portal::new(prepared, params))?
+                let (prepared, arguments) = bound?;
+                view = arguments.view;
+                Portal::new(prepared, arguments.values)
             }
             Command::Declare(declare) => {
                 let sql = declare.cursor.query.clone();
                 let command = without_key_plan(&declare.query);
                 let query = self.preparer().prepare_command(sql, command, types.to_vec())?;
                 let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
-                Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
+                Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params) }
             }
-            _ => Portal::new(Arc::new(prepared), params.to_vec()),
+            _ => Portal::new(Arc::new(prepared), params),
         };
-        Box::pin(self.explain_portal(portal, options, start_time)).await
+        Box::pin(self.explain_portal(portal, view, options, start_time)).await
     }
 
     /// Explains the query of a new table or materialized view. With ANALYZE, creates the relation and explains the
@@ -184,13 +185,13 @@ impl Session {
             return Ok(Vec::new());
         }
 
-        let (create, types, params) = self.inline_prepared_query(&create, types, params).await?;
+        let (create, types, arguments) = self.inline_prepared_query(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
 
         let (_, exists) = self.view().resolve_new_relation_name(&create.table)?;
         if !explain.options.analyze && !exists {
-            return self.explain_inner_statement(&inner, &types, &params, explain.options).await;
+            return self.explain_inner_statement(&inner, &types, arguments, explain.options).await;
         }
 
         let name = self.create_result_table(&create, &types, is_view).await;
@@ -204,7 +205,7 @@ impl Session {
 
         // The owner's privileges may have been revoked by default privileges, so grant them for the INSERT only.
         let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
-        let queries = self.explain_inner_statement(&inner, &types, &params, options).await?;
+        let queries = self.explain_inner_statement(&inner, &types, arguments, options).await?;
         set_table_access_control(&mut self.transaction(), saved_protection)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
@@ -213,11 +214,15 @@ impl Session {
     async fn explain_portal(
         &mut self,
         mut portal: Portal,
+        view: Option<kv::Txn>,
         options: Options,
         start_time: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let is_autocommit = false;
-        let mut first_plan = self.lock_tables_and_plan(&mut portal, is_autocommit).await?.plan;
+        let mut bound = self.lock_tables_and_plan(&mut portal, is_autocommit).await?;
+        if let Some(view) = view {
+            bound = self.bind_to_view(&mut portal, bound, view)?;
+        }
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
@@ -234,7 +239,7 @@ impl Session {
                 let reports = statement
                     .queries
                     .iter()
-                    .map(|query| self.explain_query(query, first_plan.take(), &parameters, options));
+                    .map(|query| self.explain_query(query, std::mem::take(&mut bound), &parameters, options));
                 reports.collect::<SqlResult<_>>()?
             }
             _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
@@ -266,11 +271,11 @@ impl Session {
         }
     }
 
-    /// Explains one query of the executor, by `plan` if it has one. With ANALYZE, first runs it and discards its rows.
+    /// Explains one query of the executor, by its bound plan if any. With ANALYZE, first runs it and discards its rows.
     fn explain_query(
         &mut self,
         query: &Arc<CachedQuery>,
-        plan: Option<Arc<CachedPlan>>,
+        BoundPlan { plan, view, .. }: BoundPlan,
         parameters: &[Value],
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
@@ -278,7 +283,7 @@ impl Session {
         let trips = RoundTrips::default();
         let mut executor = if options.analyze {
             self.transaction.round_trips = Some(trips.clone());
-            let query_options = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
+            let query_options = QueryOptions { plan, view, instruments: true, ..QueryOptions::default() };
             let mut running = self.start_query(query, parameters.to_vec(), query_options)?;
             running.fetch_rows(self, |_, _| Ok(true))?;
             running.finish(self)?;

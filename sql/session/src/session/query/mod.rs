@@ -7,7 +7,7 @@
 
 pub(super) mod counted_run;
 pub(super) mod create_as;
-mod execute_arguments;
+pub(super) mod execute_arguments;
 mod explain;
 pub(super) mod query_portal;
 pub(super) mod run;
@@ -44,6 +44,8 @@ use super::{
 pub(super) struct QueryOptions {
     /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
     pub reader: Option<Reader>,
+    /// The transaction as it was when the statement began, if something may have written since.
+    pub view: Option<kv::Txn>,
     /// Whether the query takes a fresh snapshot at every isolation level, as a foreign key's action does.
     pub reads_latest: bool,
     /// The enclosing function and trigger calls.
@@ -258,7 +260,7 @@ impl Session {
         let reader = self.guard().block_on(async {
             let mut reader = match options.reader.take() {
                 Some(reader) => reader,
-                None => self.transaction().reader().await?.as_statement(),
+                None => self.transaction().reader_with_view(options.view.take()).await?.as_statement(),
             };
 
             // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,

@@ -54,6 +54,8 @@ pub(crate) struct BoundPlan {
     parameters: Vec<Value>,
     /// The plan of the statement's first query.
     pub plan: Option<Arc<CachedPlan>>,
+    /// The [`QueryOptions::view`] of that query.
+    pub view: Option<kv::Txn>,
 }
 
 impl ExecutorRowSource {
@@ -314,7 +316,8 @@ impl Session {
         let takes_batches = portal.accepts_columnar_batches(statement);
         let steering = Some(self.settings.steering_for(self.snapshot().roles(), || portal.prepared.query_id())?);
         let options = QueryOptions { demand, takes_batches, steering, ..QueryOptions::default() };
-        Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
+        let plan = self.choose_plan(portal.query_to_run(query), &parameters, &options)?;
+        Ok(BoundPlan { plan: Some(plan), parameters, view: None })
     }
 
     /// Starts a portal's statement. `single` means that it is the whole transaction, and `is_retry` that this is a
@@ -344,7 +347,7 @@ impl Session {
             portal.rule_rows = RuleSelectDestination::Returned(fields);
         }
 
-        let BoundPlan { mut parameters, mut plan } = bound;
+        let BoundPlan { mut parameters, mut plan, mut view } = bound;
         let mut count = 0;
         let mut streamed_query = None;
         for (index, query) in statement.queries.iter().enumerate() {
@@ -355,6 +358,7 @@ impl Session {
             let demand = if is_paged { Demand::About(1) } else { Demand::All };
             let options = QueryOptions {
                 plan: plan.take(),
+                view: view.take(),
                 demand,
                 may_commit: single && statement.tag.is_some(),
                 ..QueryOptions::default()

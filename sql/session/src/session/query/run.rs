@@ -87,6 +87,17 @@ impl Session {
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+        self.start_portal_with_view(portal, last, None).await
+    }
+
+    /// Like [`Self::start_portal`]. A query or DML statement reads through `view`, if that is given
+    /// ([`super::QueryOptions::view`]).
+    pub(super) async fn start_portal_with_view(
+        &mut self,
+        portal: &mut Portal,
+        last: bool,
+        view: Option<kv::Txn>,
+    ) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check_not_failed()?;
         }
@@ -96,7 +107,7 @@ impl Session {
             is_counted.then(|| CountedRun::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
 
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
-            return self.run_query_or_dml(portal, last).await;
+            return self.run_query_or_dml(portal, last, view).await;
         }
 
         // A command of several steps that is its own transaction runs again after a conflict.
@@ -234,13 +245,18 @@ impl Session {
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
-    async fn run_query_or_dml(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+    async fn run_query_or_dml(
+        &mut self,
+        portal: &mut Portal,
+        last: bool,
+        mut view: Option<kv::Txn>,
+    ) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let checkpoint = single.then(|| self.retry_checkpoint());
         let mut retries = 0;
         let mut pause = INITIAL_RETRY_BACKOFF;
         loop {
-            let error = match self.attempt_query_or_dml(portal, single, retries > 0).await {
+            let error = match self.attempt_query_or_dml(portal, single, retries > 0, view.take()).await {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
@@ -284,6 +300,7 @@ impl Session {
         portal: &mut Portal,
         single: bool,
         is_retry: bool,
+        view: Option<kv::Txn>,
     ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.ensure_open_transaction()?;
@@ -293,7 +310,10 @@ impl Session {
             run_interruptible(self, lease).await?;
         }
 
-        let bound = self.lock_tables_and_plan(portal, single).await?;
+        let mut bound = self.lock_tables_and_plan(portal, single).await?;
+        if let Some(view) = view {
+            bound = self.bind_to_view(portal, bound, view)?;
+        }
         let plan = Arc::clone(&portal.plan);
         if let Some(run) = &mut portal.counted_run {
             run.set_plan(&plan, bound.plan.as_ref());
@@ -313,7 +333,11 @@ impl Session {
         }
 
         // A speculative run reads rows that may be stale, and validates them afterwards in one step.
-        let speculation = if is_retry { None } else { self.statement_hash_if_speculating(portal, &bound, single) };
+        let speculation = if is_retry || bound.view.is_some() {
+            None
+        } else {
+            self.statement_hash_if_speculating(portal, &bound, single)
+        };
         let mut started = match speculation {
             Some(hash) => self.run_speculatively(hash, portal, bound, single).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
@@ -357,20 +381,43 @@ impl Session {
         }
     }
 
+    /// Makes a statement whose tables are locked read through `view`. A key plan always sees all earlier writes of its
+    /// transaction, so it is replaced. Must run on the session's thread.
+    pub(super) fn bind_to_view(
+        &mut self,
+        portal: &mut Portal,
+        mut bound: BoundPlan,
+        view: kv::Txn,
+    ) -> SqlResult<BoundPlan> {
+        if matches!(portal.plan.kind, PlanKind::Key(_)) {
+            bound = self.replace_key_plan(portal)?;
+        }
+        bound.view = Some(view);
+        Ok(bound)
+    }
+
     /// Reruns in the executor a read that the fast path for key lookups could not handle.
     fn fall_back_to_executor(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
-        let catalog = self.snapshot();
-        self.preparer().replan_for_executor(portal, &catalog)?;
-        portal.plan.check_privileges()?;
-
+        let bound = self.replace_key_plan(portal)?;
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {
             return Err(SqlError::internal("a key plan was kept"));
         };
-        let bound = self.plan_for_parameters(statement, portal)?;
         // Like a retry, this run does not count on an immediate commit.
         let is_retry = true;
         self.start_in_executor(statement, portal, bound, single, is_retry)
+    }
+
+    /// Replaces a portal's key plan by a plan for the executor.
+    fn replace_key_plan(&mut self, portal: &mut Portal) -> SqlResult<BoundPlan> {
+        let catalog = self.snapshot();
+        self.preparer().replan_for_executor(portal, &catalog)?;
+        portal.plan.check_privileges()?;
+
+        let PlanKind::Query(statement) = portal.plan.kind.clone() else {
+            return Err(SqlError::internal("a key plan was kept"));
+        };
+        self.plan_for_parameters(&statement, portal)
     }
 
     /// Starts a key plan (direct key accesses), with a snapshot and row locks only if it needs them.

@@ -134,8 +134,14 @@ impl TransactionAccess<'_> {
 
     /// Returns the reader through which a statement accesses rows.
     pub async fn reader(&mut self) -> SqlResult<Reader> {
+        self.reader_with_view(None).await
+    }
+
+    /// Like [`Self::reader`]. If given, `view` is an earlier result of [`Self::txn`] to read through.
+    pub(crate) async fn reader_with_view(&mut self, view: Option<Txn>) -> SqlResult<Reader> {
+        let txn = self.txn().await?;
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
-        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
+        let mut reader = Reader::new(view.unwrap_or(txn), Arc::clone(&self.transaction.cumulative.counters));
         // Tables that were rewritten after the snapshot are read from their old storage.
         self.transaction.register_rewritten_tables(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {

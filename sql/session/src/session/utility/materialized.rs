@@ -17,7 +17,10 @@ use crate::{
     session::{
         Session,
         protocol::portal::RunningStatement,
-        query::create_as::{CreateAsOutcome, allow_owner_to_fill, set_table_access_control},
+        query::{
+            create_as::{CreateAsOutcome, allow_owner_to_fill, set_table_access_control},
+            execute_arguments::Arguments,
+        },
     },
 };
 
@@ -68,7 +71,7 @@ impl Session {
     async fn create_materialized_view(&mut self, create: &CreateTableAs) -> SqlResult<CreateAsOutcome> {
         let (name, _) = self.view().resolve_new_relation_name(&create.table)?;
         let empty = CreateTableAs { with_data: false, ..create.clone() };
-        let outcome = self.create_and_fill_table(&empty, &[], &[], true).await?;
+        let outcome = self.create_and_fill_table(&empty, &[], Arguments::default(), true).await?;
         if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
             return Ok(outcome);
         }
@@ -172,7 +175,8 @@ impl Session {
         let filled = if concurrently {
             self.refresh_rows_concurrently(&shown, &query).map(|()| 0)
         } else if with_data {
-            self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], &[]).await
+            self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], Arguments::default())
+                .await
         } else {
             Ok(0)
         };
