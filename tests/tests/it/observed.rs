@@ -19,6 +19,31 @@ async fn sessions(cluster: &Cluster) -> [Client; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stashed_advice_reaches_the_cached_plans_of_other_nodes() {
+    let cluster = Cluster::start_ready(3).await;
+    let [operator, application, viewer] = sessions(&cluster).await;
+    rows(&operator, "CREATE EXTENSION pg_stat_statements; CREATE EXTENSION pg_stash_advice").await;
+    rows(&operator, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)").await;
+
+    let count = application.prepare("SELECT count(*) FROM t WHERE id = $1").await.unwrap();
+    for _ in 0..3 {
+        application.execute(&count, &[&1_i32]).await.unwrap();
+    }
+
+    let query_id = rows(&operator, "SELECT query_id FROM flaredb.statements WHERE calls = 3").await;
+    rows(&operator, "SELECT pg_create_advice_stash('fixes')").await;
+    rows(&operator, &format!("SELECT pg_set_stashed_advice('fixes', {query_id}, 'SEQ_SCAN(t)')")).await;
+    rows(&operator, "ALTER SYSTEM SET pg_stash_advice.stash_name = 'fixes'").await;
+    application.execute(&count, &[&1_i32]).await.unwrap();
+
+    let plans = format!(
+        "SELECT string_agg(calls || ' ' || advice, ', ' ORDER BY calls) FROM flaredb.statement_plans \
+         WHERE query_id = {query_id}"
+    );
+    assert_eq!(rows(&viewer, &plans).await, "1 SEQ_SCAN(t), 3 INDEX_SCAN(t public.t_pkey)");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statistics_add_up_over_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let [a, b, viewer] = sessions(&cluster).await;
