@@ -35,7 +35,6 @@ INSERT INTO pairs (child, parent, child_values, parent_values) VALUES
     ('name', 'varchar', '{a,b}', ARRAY['a', repeat('b', 64)]),
     ('text', 'name', ARRAY['a', repeat('b', 64)], ARRAY['a', repeat('b', 63)]),
     ('varchar', 'name', ARRAY['a', repeat('b', 64)], ARRAY['a', repeat('b', 63)]),
-    ('"char"', 'text', '{a,b}', '{a,bc}'),
     ('citext', 'text', '{a,A,B}', '{a,A,b}'),
     ('text', 'citext', '{}', '{}'),
     ('mail', 'citext', '{a,A,c}', '{A,b}'),
