@@ -13,6 +13,6 @@ pub(super) fn steered_mode(state: &PlannerState, mode: ColumnarMode, row_plan: &
         return Some(mode);
     }
 
-    let (scans, _) = super::scans_below(state, row_plan);
+    let scans = super::summarize(state, row_plan).scans;
     Some(state.constraints().engine_mode(mode, row_plan, &scans)).filter(|mode| *mode != ColumnarMode::Off)
 }

@@ -11,6 +11,7 @@ use pg::{
 
 use super::stream::OrderedPlan;
 use crate::{
+    advice::PlanMethod,
     cost,
     expression::{Assignments, Columns, as_subplan, boolean, is_not_null},
     logical::{LimitClause, SubLink},
@@ -25,6 +26,10 @@ const MAX_JOINS: usize = 32;
 /// Replaces the correlated scalar and EXISTS subqueries in `assignments` by batched left joins on top of `input`. The
 /// assignments are rewritten to read the joins' results.
 pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
+    if state.request.steering.disables(PlanMethod::NestedLoop) {
+        return input;
+    }
+
     let mut candidates = Vec::new();
     for (_, expr) in assignments.iter() {
         unconditional_subplans(expr, &mut candidates);
