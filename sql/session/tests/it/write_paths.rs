@@ -302,7 +302,7 @@ ways! {
     copy_in_a_block: "copy", (1, 2), "BEGIN / COPY t (id, v) FROM STDIN / COMMIT";
     copy_with_a_condition: "executor", (1, 2), "COPY t (id, v) FROM STDIN WHERE id > 0";
     copy_after_truncate: "bulk load", (0, 2), "BEGIN / TRUNCATE t / COPY t (id, v) FROM STDIN / COMMIT";
-    copy_after_truncate_and_insert: "bulk load", (1, 2),
+    copy_after_truncate_and_insert: "copy", (1, 2),
         "BEGIN / TRUNCATE t / INSERT INTO t VALUES (1, $FIRST) / COPY t (id, v) FROM STDIN / COMMIT";
     staged_copy: "bulk load", (0, MANY), "COPY t (id, v) FROM STDIN";
     staged_insert: "bulk load", (0, MANY), "INSERT INTO t SELECT n, CASE n WHEN $N THEN $V ELSE n END FROM generate_series(1, $N) n";
