@@ -83,7 +83,7 @@ impl Backend for SessionlessBackend<'_, '_> {
     }
 
     fn locator_keys(&self) -> SqlResult<crate::LocatorKeys> {
-        needs_session()
+        fail_without_session()
     }
 
     fn elapsed(&self) -> Duration {
