@@ -98,7 +98,7 @@ impl RowWriter {
         let start = out.len();
         let encoding = self.layout.encoding.unwrap_or_default();
         if self.is_binary() {
-            self.write_tuple(row, &mut out);
+            self.write_tuple(row, &mut out)?;
             crate::recode::row(&mut out, start, &self.types, &[Format::Binary], encoding)?;
         } else {
             self.write_line(row, &mut out);
@@ -171,7 +171,7 @@ impl RowWriter {
         out.put_u8(b'\n');
     }
 
-    fn write_tuple<'a>(&self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
+    fn write_tuple<'a>(&self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) -> SqlResult<()> {
         out.put_i16(self.types.len() as i16);
         for (datum, column_type) in row.into_iter().zip(&self.types) {
             if datum.is_null() {
@@ -181,10 +181,11 @@ impl RowWriter {
 
             let at = out.len();
             out.put_i32(0);
-            binary::send(datum, *column_type, &self.settings, out);
+            binary::send(datum, *column_type, &self.settings, out)?;
             let length = (out.len() - at - 4) as i32;
             out[at..at + 4].copy_from_slice(&length.to_be_bytes());
         }
+        Ok(())
     }
 
     /// Appends a field, escaped or quoted as the format requires.

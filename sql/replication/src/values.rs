@@ -70,7 +70,7 @@ impl ValueWriter {
             Datum::Text(text) if pg_type != PgType::Bpchar => text.as_bytes(),
             _ if self.is_binary => {
                 self.binary.clear();
-                binary::send(datum, column_type, format, &mut self.binary);
+                binary::send(datum, column_type, format, &mut self.binary)?;
                 &self.binary
             }
             Datum::Other(stored) if let Some(text) = values::stored_text(stored, pg_type) => text.as_bytes(),

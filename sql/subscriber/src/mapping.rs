@@ -260,7 +260,7 @@ impl Destination {
                 for at in columns {
                     let start = image.len();
                     if !row[*at].is_null() {
-                        binary::send(&row[*at], self.table().columns[*at].column_type, settings, &mut image);
+                        binary::send(&row[*at], self.table().columns[*at].column_type, settings, &mut image)?;
                     }
                     image.put_i32(if row[*at].is_null() { -1 } else { (image.len() - start) as i32 });
                 }

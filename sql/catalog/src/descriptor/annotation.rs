@@ -33,8 +33,8 @@ pub enum AnnotationKind {
     Unlogged = 9,
     /// The table's original storage id; see [`TableDescriptor::origin`].
     Origin = 10,
-    /// Records the last table rewrite that converted a column's values to a new type. The value is the storage id (key
-    /// prefix) that this rewrite gave the table.
+    /// Records the last table rewrite that gave a column new values, which an older snapshot cannot be shown. The value
+    /// is the storage id (key prefix) that this rewrite gave the table.
     Conversion = 11,
     /// The storage id that the last TRUNCATE or REFRESH gave the table; see [`TableDescriptor::contents_id`].
     Truncation = 110,

@@ -40,7 +40,7 @@ impl CatalogSnapshot {
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
-    /// Like `invalidates`, but ignores the side effects of renaming an enum label, which rewrites tables and stored
+    /// Like `invalidates`, but ignores the side effects of renaming an enum label, which renews descriptors and stored
     /// definitions. A relation or function counts as changed only if its name, columns, indexes or number of checks
     /// differ.
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {

@@ -31,9 +31,9 @@ use arrow::{
         TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
     },
 };
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, binary, numeric};
+use super::{ColumnType, Datum, Decimal, NO_TYPE_MOD, PgType, binary, numeric};
 use crate::error::{SqlError, SqlResult};
 
 /// The key of the field metadata that holds the PostgreSQL type, as `oid:atttypmod`.
@@ -274,11 +274,7 @@ impl ColumnBuilder {
     pub fn push(&mut self, datum: &Datum) -> SqlResult<()> {
         match (self, datum) {
             (ColumnBuilder::Opaque(b, _), Datum::Null) => b.append_null(),
-            (ColumnBuilder::Opaque(b, column_type), datum) => {
-                let mut bytes = BytesMut::new();
-                binary::send(datum, *column_type, &FormatSettings::default(), &mut bytes);
-                b.append_value(&bytes);
-            }
+            (ColumnBuilder::Opaque(b, column_type), datum) => b.append_value(binary::stored(datum, *column_type)),
             (builder, Datum::Null) => builder.push_null(),
             (ColumnBuilder::Bool(b), Datum::Bool(v)) => b.append_value(*v),
             (ColumnBuilder::Int2(b), Datum::Int2(v)) => b.append_value(*v),

@@ -9,6 +9,8 @@ use crate::error::{SqlError, SqlResult, SqlState};
 const NUMERIC_BASE: i128 = 10_000;
 const NUMERIC_NEGATIVE: u16 = 0x4000;
 const NUMERIC_NAN: u16 = 0xC000;
+const NUMERIC_INFINITY: u16 = 0xD000;
+const NUMERIC_NEGATIVE_INFINITY: u16 = 0xF000;
 const POSTGRES_EPOCH_US: i64 = datetime::POSTGRES_EPOCH_DAYS as i64 * datetime::DAY_US;
 
 fn to_byte_array<const N: usize>(bytes: &[u8]) -> SqlResult<[u8; N]> {
@@ -70,47 +72,108 @@ fn receive_micros(bytes: &[u8]) -> SqlResult<i64> {
     }
 }
 
-/// Decodes a binary numeric, like PostgreSQL's `numeric_recv`. The format is a sequence of 16-bit words: digit count,
-/// weight, sign, display scale, and then the base-10,000 digits.
-fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
-    let invalid = || SqlError::invalid_binary("bind parameter");
-    if bytes.len() < 8 || !bytes.len().is_multiple_of(2) {
-        return Err(invalid());
-    }
-
-    let word = |at: usize| u16::from_be_bytes([bytes[at * 2], bytes[at * 2 + 1]]);
-    let count = usize::from(word(0));
-    let weight = word(1) as i16;
-    let sign = word(2);
-    let scale = word(3);
-    if bytes.len() != 8 + count * 2 {
-        return Err(invalid());
-    }
-
-    if sign == NUMERIC_NAN {
-        return Ok(Decimal::NAN);
-    }
-    if sign != 0 && sign != NUMERIC_NEGATIVE {
-        return Err(SqlError::unsupported("infinity in a numeric in this place"));
-    }
-
-    // Convert through text, because `Decimal::parse` already has all the size checks.
-    let mut out = String::from(if sign == NUMERIC_NEGATIVE { "-0" } else { "0" });
-    for at in 0..count {
-        let digit = word(4 + at);
-        if i128::from(digit) >= NUMERIC_BASE {
-            return Err(invalid());
-        }
-        out.push_str(&format!("{digit:04}"));
-    }
-
-    let exponent = (i32::from(weight) - count as i32 + 1) * 4;
-    let value = Decimal::parse(&format!("{}e{exponent}", if count == 0 { "0" } else { &out }))?;
-    value.rescale(u8::try_from(scale).map_err(|_| SqlError::out_of_range("numeric"))?)
+/// The sign of a binary numeric, or its special value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NumericSign {
+    /// Zero or a greater number.
+    Positive,
+    /// A number below zero.
+    Negative,
+    /// Not a number.
+    NaN,
+    /// The value `Infinity`.
+    Infinity,
+    /// The value `-Infinity`.
+    NegativeInfinity,
 }
 
-/// The send function: appends the bytes of a value that is not NULL.
-pub fn send(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut BytesMut) {
+/// A numeric of any size in PostgreSQL's binary format, which is a sequence of 16-bit words: digit count, weight, sign,
+/// display scale, and then the base-10,000 digits.
+#[derive(Clone, Copy, Debug)]
+pub struct BinaryNumeric<'a> {
+    /// The sign, or the special value.
+    pub sign: NumericSign,
+    /// The power of 10,000 that the first digit stands for.
+    pub weight: i16,
+    scale: u16,
+    digits: &'a [[u8; 2]],
+}
+
+impl<'a> BinaryNumeric<'a> {
+    /// Returns `None` for malformed bytes.
+    pub fn read(bytes: &'a [u8]) -> Option<Self> {
+        let ([count, weight, sign, scale, digits @ ..], []) = bytes.as_chunks::<2>() else { return None };
+        let sign = match u16::from_be_bytes(*sign) {
+            0 => NumericSign::Positive,
+            NUMERIC_NEGATIVE => NumericSign::Negative,
+            NUMERIC_NAN => NumericSign::NaN,
+            NUMERIC_INFINITY => NumericSign::Infinity,
+            NUMERIC_NEGATIVE_INFINITY => NumericSign::NegativeInfinity,
+            _ => return None,
+        };
+
+        let number =
+            BinaryNumeric { sign, weight: i16::from_be_bytes(*weight), scale: u16::from_be_bytes(*scale), digits };
+        let has_all_digits = digits.len() == usize::from(u16::from_be_bytes(*count));
+        (has_all_digits && number.digits().all(|digit| i128::from(digit) < NUMERIC_BASE)).then_some(number)
+    }
+
+    /// Returns the base-10,000 digits, the most significant first.
+    pub fn digits(&self) -> impl Iterator<Item = u16> + use<'a> {
+        self.digits.iter().copied().map(u16::from_be_bytes)
+    }
+
+    /// Returns the number with its display scale. `None` if it is infinite or has more digits than [`Decimal`] holds.
+    pub fn to_decimal(&self) -> Option<Decimal> {
+        match self.sign {
+            NumericSign::NaN => return Some(Decimal::NAN),
+            NumericSign::Infinity | NumericSign::NegativeInfinity => return None,
+            NumericSign::Positive | NumericSign::Negative => {}
+        }
+
+        let mut mantissa: i128 = 0;
+        let mut exponent = 4 * i32::from(self.weight) + i32::from(self.scale);
+        for digit in self.digits() {
+            // As in PostgreSQL, digits beyond the display scale are dropped.
+            let term = match u32::try_from(exponent) {
+                Ok(exponent) => 10_i128.checked_pow(exponent)?.checked_mul(i128::from(digit))?,
+                Err(_) => i128::from(digit / 10_u16.pow(exponent.unsigned_abs().min(4))),
+            };
+            mantissa = mantissa.checked_add(term)?;
+            exponent -= 4;
+        }
+
+        let mantissa = if self.sign == NumericSign::Negative { -mantissa } else { mantissa };
+        Decimal::new(mantissa, u8::try_from(self.scale).ok()?)
+    }
+}
+
+/// Decodes a binary numeric, like PostgreSQL's `numeric_recv`. Fails with 0A000 if no [`Decimal`] can hold it.
+fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
+    let number = BinaryNumeric::read(bytes).ok_or_else(|| SqlError::invalid_binary("bind parameter"))?;
+    number.to_decimal().ok_or_else(|| SqlError::unsupported("an infinite or very long numeric in this place"))
+}
+
+/// The send function: appends the bytes that a client gets for a value that is not NULL. Fails with 22P03 for a label
+/// that its enum does not have.
+pub fn send(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut BytesMut) -> SqlResult<()> {
+    match (datum, column_type.pg_type) {
+        (Datum::Bytea(stored) | Datum::Other(stored), PgType::Other(oid)) if !column_type.pg_type.is_shown() => {
+            out.put_slice(&pg::stored::to_binary(oid, stored)?);
+        }
+        _ => encode(datum, column_type, settings, out),
+    }
+    Ok(())
+}
+
+/// Returns the [stored form](pg::stored) of a value that is not NULL.
+pub fn stored(datum: &Datum, column_type: ColumnType) -> Bytes {
+    let mut out = BytesMut::new();
+    encode(datum, column_type, &FormatSettings::default(), &mut out);
+    out.freeze()
+}
+
+fn encode(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut BytesMut) {
     match datum {
         Datum::Null => {}
         Datum::Bool(v) => out.put_u8(u8::from(*v)),
@@ -197,7 +260,7 @@ mod tests {
 
     fn round(datum: &Datum, pg_type: PgType) -> Datum {
         let mut out = BytesMut::new();
-        send(datum, pg_type.plain(), &FormatSettings::default(), &mut out);
+        send(datum, pg_type.plain(), &FormatSettings::default(), &mut out).unwrap();
         receive(&out.freeze(), pg_type.plain()).unwrap()
     }
 

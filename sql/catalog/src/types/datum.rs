@@ -86,7 +86,7 @@ pub enum Datum {
     Uuid([u8; 16]),
     /// A value of type `oid`, `regclass` or `regtype`.
     Oid(u32),
-    /// A value of an [opaque](super::opaque) type (one without its own variant), in PostgreSQL's binary format.
+    /// A value of an [opaque](super::opaque) type (one without its own variant), in its stored form.
     Other(Bytes),
 }
 

@@ -436,11 +436,6 @@ impl ColumnType {
             other => other.is_array(),
         }
     }
-    /// Returns the type whose encoding is used for this column in keys. That is the column's own type, except that a
-    /// numeric without a supported precision is encoded like a type without its own `Datum` variant.
-    pub fn key_type(&self) -> PgType {
-        if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
-    }
     /// Returns the n of `varchar(n)` or `char(n)`.
     pub fn max_characters(&self) -> Option<u32> {
         (matches!(self.pg_type, PgType::Varchar | PgType::Bpchar) && self.type_mod >= TYPE_MOD_HEADER)

@@ -1,7 +1,8 @@
 //! Opaque values: values of the types that have no native `Datum` variant. Pure logic, without I/O.
 //!
-//! Such a value is a [`Datum::Other`] holding PostgreSQL's binary format (`typsend`), in stored rows, in Arrow columns
-//! and on the wire. The crate `pg` encodes and decodes it, and `pg::eval` evaluates expressions over it.
+//! Such a value is a [`Datum::Other`] holding its [stored form](pg::stored), in rows and in Arrow columns. Except for
+//! enums, that is PostgreSQL's binary format (`typsend`).
+//! The crate `pg` encodes and decodes it, and `pg::eval` evaluates expressions over it.
 
 use std::sync::Arc;
 
@@ -61,10 +62,10 @@ pub fn check_domain(oid: u32, value: &Value, session_snapshot: &pg::SessionSnaps
     violation.map_or(Ok(()), |error| Err(SqlError::from(error)))
 }
 
-/// Parses text into an opaque datum, which holds the value in PostgreSQL's binary format.
+/// Parses text into an opaque datum, which holds the value's stored form.
 pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     let value = input(text, column_type, settings)?;
-    Ok(Datum::Other(pg::io::send(column_type.pg_type.oid(), &value)?.into()))
+    Ok(Datum::Other(pg::stored::encode(column_type.pg_type.oid(), &value)?.into()))
 }
 
 /// Validates a value in binary format, and returns it as an opaque datum.
@@ -73,7 +74,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType, session_snapshot: &pg::Se
     let value = pg::io::receive(pg_type.oid(), type_mod, bytes, session_snapshot)?;
     pg::io::check_received(pg_type.oid(), &value)?;
     check_domain(pg_type.oid(), &value, session_snapshot)?;
-    Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
+    Ok(Datum::Other(pg::stored::encode(pg_type.oid(), &value)?.into()))
 }
 
 /// Appends the text of an opaque value. Bytes that are invalid for the type, which should not occur, are shown as is.

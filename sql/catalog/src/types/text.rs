@@ -230,7 +230,7 @@ mod tests {
             let ours = parse(&text.clone().into(), column_type, &settings).map(|datum| {
                 let (mut shown, mut sent) = (String::new(), bytes::BytesMut::new());
                 format(&datum, column_type, &settings, &mut shown);
-                binary::send(&datum, column_type, &settings, &mut sent);
+                binary::send(&datum, column_type, &settings, &mut sent).unwrap();
                 (shown, sent.to_vec(), values::value(&datum, column_type).map(|value| format!("{value:?}")).ok())
             });
             let theirs = opaque::input(&text.into(), column_type, &settings).map(|value| {

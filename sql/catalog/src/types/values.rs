@@ -1,6 +1,6 @@
 //! Conversions between `Datum` and the `Value` type of the crate `pg`. Pure logic, without I/O.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use pg::{Numeric, Value};
 
 use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, datetime, opaque};
@@ -47,22 +47,15 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(blank_pad(v, column_type)),
         Datum::Text(v) => Value::Text(v.as_str().to_owned()),
         Datum::Other(bytes) if !column_type.pg_type.is_shown() => opaque_value(bytes, column_type.pg_type)?,
-        other => {
-            let mut bytes = BytesMut::new();
-            binary::send(other, column_type, &FormatSettings::default(), &mut bytes);
-            opaque_value(&bytes, column_type.pg_type)?
-        }
+        other => opaque_value(&binary::stored(other, column_type), column_type.pg_type)?,
     })
 }
 
-/// Decodes a binary-format value that FlareDB itself has encoded.
+/// Decodes the [stored form](pg::stored) of a value.
 pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
-    thread_local!(static DEFAULT_SNAPSHOT: pg::SessionSnapshot = pg::SessionSnapshot::default());
     match stored_text(bytes, pg_type) {
         Some(text) => Ok(Value::Text(text.to_owned())),
-        None => {
-            Ok(DEFAULT_SNAPSHOT.with(|session_snapshot| pg::io::receive(pg_type.oid(), -1, bytes, session_snapshot))?)
-        }
+        None => Ok(pg::stored::decode(pg_type.oid(), bytes)?),
     }
 }
 
@@ -108,7 +101,7 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
         Value::Numeric(v) if !column_type.is_opaque() => numeric_to_datum(&v)?,
         other => {
             let oid = column_type.pg_type.oid();
-            let sent = pg::io::send(oid, &pg::io::fitting(oid, column_type.type_mod, other)?);
+            let sent = pg::stored::encode(oid, &pg::io::fitting(oid, column_type.type_mod, other)?);
             if sent.as_ref().is_err_and(|error| error.state() == pg::SqlState::UNDEFINED_FUNCTION) {
                 return Err(SqlError::unsupported(format!("storing a value of type {}", pg::types::shown(oid))));
             }

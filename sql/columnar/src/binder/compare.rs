@@ -117,7 +117,7 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
 }
 
 /// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `comparison_operands` it accepts enums:
-/// they are stored as label texts, which can be tested for equality but do not sort in enum order. It also
+/// they are stored as label oids, which can be tested for equality but do not sort in enum order. It also
 /// accepts the other built-in types with a sort key, such as `inet`, `jsonb` and arrays, so that joins can hash them.
 pub(super) fn equality_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {

@@ -1,8 +1,8 @@
-//! The forms of ALTER TYPE that change stored values: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE. ADD
-//! COLUMN and DROP COLUMN change the values of a table's row type in the same way.
+//! The forms of ALTER TYPE that concern the tables with values of the type.
 //!
-//! Rows store values in PostgreSQL's binary form, which contains the enum label or every attribute of a composite. So
-//! the tables that have values of the altered type are rewritten.
+//! A stored composite has every attribute, so ADD ATTRIBUTE and DROP ATTRIBUTE rewrite those tables. ADD COLUMN and
+//! DROP COLUMN change the values of a table's row type in the same way. RENAME VALUE changes only their definitions,
+//! because rows have the oids of enum labels.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,30 +29,22 @@ use crate::{
     table::rewrite::{Rewrite, Source, convert_missing_value, rewrite},
 };
 
-/// An ALTER TYPE statement that changes the stored form of the type's values.
+/// An ALTER TYPE statement that concerns the tables with values of the type.
 #[derive(Clone, Debug)]
 pub struct AlterStoredType {
     type_name: String,
-    /// The old and the new label of RENAME VALUE.
-    renamed_label: Option<[String; 2]>,
+    is_rename_value: bool,
     /// Whether each subcommand has CASCADE, which extends it to the typed tables.
     cascade: bool,
-}
-
-/// The conversion to apply to each stored value of the type.
-#[derive(Clone)]
-enum ValueChange {
-    Label([String; 2]),
-    /// For each attribute of the changed composite type: its type oid, and its old position if it had one.
-    Attributes(Vec<(u32, Option<usize>)>),
 }
 
 impl AlterStoredType {
     /// Parses `sql`. Returns `None` unless it is an ALTER TYPE that changes attributes or renames a label.
     pub fn of(sql: &str) -> Option<Self> {
         let parsed = pg::parse(sql).ok()?.pop()?;
-        let (type_name, label) = parsed.altered_type()?;
-        Some(AlterStoredType { type_name, renamed_label: label, cascade: parsed.alters_typed_tables() })
+        let type_name = parsed.altered_type()?;
+        let is_rename_value = matches!(parsed.node(), pg::ast::Node::AlterEnumStmt(_));
+        Some(AlterStoredType { type_name, is_rename_value, cascade: parsed.alters_typed_tables() })
     }
 
     /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
@@ -63,7 +55,7 @@ impl AlterStoredType {
         catalog.of_kind(ObjectKind::Type).filter(|object| object.name == self.type_name).filter(is_own)
     }
 
-    /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
+    /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may change.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         let columns = self.candidate_types(catalog).flat_map(|entry| domain::columns(catalog, entry.id));
         let typed = self
@@ -94,8 +86,8 @@ impl AlterStoredType {
         Ok((crate::table::typed_table::tables_of(before, changed.id), actions))
     }
 
-    /// Rewrites the tables that store values of the altered type. Fails with 0A000 if such values are inside a range
-    /// type, or if the attributes of a type in a partition key change.
+    /// Updates the tables that store values of the altered type. Fails with 0A000 if the attributes change of a type
+    /// that is inside a range type or in a partition key.
     pub async fn follow(
         &self,
         scope: DdlScope<'_>,
@@ -106,32 +98,48 @@ impl AlterStoredType {
             return Ok(());
         };
 
-        if self.renamed_label.is_none() {
-            catalog::user_types::learn(&pending.catalog);
-            crate::table::typed_table::propagate_type_change(scope, pending, before, changed, self.cascade).await?;
+        if self.is_rename_value {
+            return renew_descriptors(pending, changed.id);
         }
 
-        let change = match &self.renamed_label {
-            Some(label) => ValueChange::Label(label.clone()),
-            None => {
-                let [old, new] = [before, &pending.catalog].map(|catalog| catalog.definition_of(changed.id));
-                let old = attributes(&*old?);
-                let new = attributes(&*new?);
-                if old == new {
-                    return Ok(());
-                }
-                ValueChange::Attributes(
-                    new.iter()
-                        .map(|attribute| (attribute.1, old.iter().position(|old_attribute| old_attribute == attribute)))
-                        .collect(),
-                )
-            }
-        };
+        catalog::user_types::learn(&pending.catalog);
+        crate::table::typed_table::propagate_type_change(scope, pending, before, changed, self.cascade).await?;
 
-        ValueConverter { type_id: changed.id, change, catalog: Arc::new(before.clone()) }
-            .rewrite_tables(scope, pending)
-            .await
+        let [old, new] = [before, &pending.catalog].map(|catalog| catalog.definition_of(changed.id));
+        let old = attributes(&*old?);
+        let new = attributes(&*new?);
+        if old == new {
+            return Ok(());
+        }
+
+        let old_position = |attribute: &(i16, u32)| old.iter().position(|old_attribute| old_attribute == attribute);
+        let attributes = new.iter().map(|attribute| (attribute.1, old_position(attribute))).collect();
+        let converter = ValueConverter { type_id: changed.id, attributes, catalog: Arc::new(before.clone()) };
+        converter.rewrite_tables(scope, pending).await
     }
+}
+
+/// Binds the expressions of the tables that use a type again, because a constant of the type may have become invalid.
+fn check_table_expressions(catalog: &CatalogSnapshot, type_id: u32) -> SqlResult<()> {
+    for table in catalog::dependency::tables_using(catalog, type_id) {
+        for (kind, text) in foreign_key::next(table).texts_mut() {
+            catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives each table with values of an enum a new version after RENAME VALUE. What was compiled for the old version,
+/// such as a CHECK that casts a value to text, has the old name.
+fn renew_descriptors(pending: &mut PendingDdl, type_id: u32) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    check_table_expressions(&catalog, type_id)?;
+
+    let tables = BTreeMap::from_iter(domain::columns(&catalog, type_id).map(|(table, _)| (table.id, table)));
+    for table in tables.into_values() {
+        pending.put(Arc::new(foreign_key::next(table)));
+    }
+    Ok(())
 }
 
 /// Returns the number and the type of each attribute of a composite type.
@@ -202,11 +210,7 @@ pub(crate) async fn rewrite_row_type_users(
     let attributes = new.visible().map(|(_, column)| {
         (column.column_type.pg_type.oid(), old.visible().position(|(_, candidate)| candidate.id == column.id))
     });
-    let converter = ValueConverter {
-        type_id: id,
-        change: ValueChange::Attributes(attributes.collect()),
-        catalog: Arc::clone(before),
-    };
+    let converter = ValueConverter { type_id: id, attributes: attributes.collect(), catalog: Arc::clone(before) };
 
     catalog::user_types::learn(&pending.catalog);
     converter.rewrite_tables(scope, pending).await
@@ -216,19 +220,15 @@ pub(crate) async fn rewrite_row_type_users(
 #[derive(Clone)]
 struct ValueConverter {
     type_id: u32,
-    change: ValueChange,
+    /// For each attribute of the changed composite type: its type oid, and its old position if it had one.
+    attributes: Vec<(u32, Option<usize>)>,
     catalog: Arc<CatalogSnapshot>,
 }
 
 impl ValueConverter {
     /// Rewrites each table that has values of the altered type.
     async fn rewrite_tables(&self, scope: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
-        // Bind the tables' expressions again, because a constant of the type may have become invalid.
-        for table in catalog::dependency::tables_using(&pending.catalog, self.type_id) {
-            for (kind, text) in foreign_key::next(table).texts_mut() {
-                pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
-            }
-        }
+        check_table_expressions(&pending.catalog, self.type_id)?;
 
         let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
         let catalog = Arc::clone(&pending.catalog);
@@ -240,9 +240,7 @@ impl ValueConverter {
             let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
             keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
         };
-        if matches!(self.change, ValueChange::Attributes(_))
-            && let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key)
-        {
+        if let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key) {
             let description =
                 format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
             return Err(SqlError::unsupported(description).with_hint("Drop the index, and create it again afterwards."));
@@ -262,7 +260,7 @@ impl ValueConverter {
             let column = &table.columns[*at];
             let this = self.clone();
             let oid = column.column_type.pg_type.oid();
-            if matches!(self.change, ValueChange::Attributes(_)) && table.read_by(bound).contains(at) {
+            if table.read_by(bound).contains(at) {
                 return Err(SqlError::unsupported(format!(
                     "this change of the partition key \"{}.{}\"",
                     table.name, column.name
@@ -290,7 +288,7 @@ impl ValueConverter {
         let mut out = Vec::new();
         let is_changed = definer_of_type(oid) == Some(self.type_id);
         let row = self.catalog.type_of(oid);
-        match (row.as_ref().map(|row| row.kind_code()), &self.change) {
+        match row.as_ref().map(|row| row.kind_code()) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
             _ if row.as_ref().is_some_and(|row| row.is_array()) => {
                 let dimensions = read_u32(&mut rest)?;
@@ -306,12 +304,13 @@ impl ValueConverter {
                 }
             }
             // A composite: the field count, then each field preceded by its type oid.
-            (Some(b'c'), change) => {
+            Some(b'c') => {
                 let field = |rest: &mut &[u8]| read_u32(rest).and_then(|oid| Ok((oid, self.convert_field(oid, rest)?)));
                 let mut fields = (0..read_u32(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
-                if is_changed && let ValueChange::Attributes(attributes) = change {
+                if is_changed {
                     let field_at = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
-                    fields = attributes
+                    fields = self
+                        .attributes
                         .iter()
                         .map(|(oid, at)| field_at(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
                         .collect();
@@ -322,9 +321,6 @@ impl ValueConverter {
                     out.put_u32(oid);
                     out.extend(field);
                 }
-            }
-            (Some(b'e'), ValueChange::Label([old, new])) => {
-                out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })
             }
             _ => return Err(SqlError::unsupported("a change of the stored values of a type within a range")),
         }

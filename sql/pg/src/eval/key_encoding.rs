@@ -11,11 +11,11 @@ use rupg_types::{
 
 use super::fast_path;
 use crate::{
-    Runtime, SessionSnapshot, catalog,
+    Runtime, catalog,
     extensions::base_type,
     functions::operators::order_class,
     kernel::register_type,
-    values::{io, keys},
+    values::{keys, stored},
 };
 
 /// The marker bytes in the sort key of an array or a row: end of list, non-NULL item, NULL item. Their order makes a
@@ -66,13 +66,11 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 }
 
 /// Returns the bytes that make a stored key sort in SQL order. The stored key is this prefix followed by `binary`, the
-/// value's binary format.
+/// value's stored form.
 ///
 /// The prefix is empty if the binary format already sorts correctly ([`has_binary_order`]). It is also empty if
 /// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
-    thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-
     register_type(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
@@ -84,10 +82,7 @@ pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
         oid::CIDR => oid::INET,
         base => base,
     };
-    let value = DEFAULT_SNAPSHOT
-        .with(|session_snapshot| io::receive(base_oid, -1, binary, session_snapshot))
-        .ok()
-        .filter(has_stable_fields);
+    let value = stored::decode(base_oid, binary).ok().filter(has_stable_fields);
     value.and_then(|value| stored_sort_key(base_oid, &value).ok()).unwrap_or_default()
 }
 
@@ -374,6 +369,7 @@ fn encode_tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{SessionSnapshot, values::io};
 
     #[test]
     fn stored_sort_keys_keep_their_bytes() {

@@ -29,8 +29,9 @@ const RUNNING_LIMIT: usize = 1024;
 
 #[derive(Default)]
 struct Registry {
-    /// The generation of the catalog under which the types in `checked` were found to be current.
-    generation: u64,
+    /// The generations of the thread's catalog and of the visible types under which those in `checked` were found to be
+    /// current. A thread may keep the catalog of an earlier statement.
+    generation: (u64, u64),
     checked: BTreeSet<u32>,
     /// The registered types, each after those that it is made of.
     entries: Vec<(u32, SessionType)>,
@@ -109,7 +110,7 @@ pub fn register_type(type_oid: u32) {
 }
 
 fn register_user_type(type_oid: u32) {
-    let generation = catalog::current().generation();
+    let generation = (catalog::current().generation(), catalog::type_generation());
     let is_known = REGISTRY.with_borrow_mut(|registry| {
         if std::mem::replace(&mut registry.generation, generation) != generation {
             registry.checked.clear();

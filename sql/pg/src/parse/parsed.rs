@@ -225,19 +225,18 @@ impl ParsedStatement {
         relation.as_deref().map(table_name)
     }
 
-    /// For an ALTER TYPE that changes attributes or renames an enum label, returns the type's name. For RENAME VALUE,
-    /// also returns the old and the new label.
-    pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
+    /// For an ALTER TYPE that changes attributes or renames an enum label, returns the type's name.
+    pub fn altered_type(&self) -> Option<String> {
         match &self.node {
-            Node::AlterEnumStmt(alter) => {
+            Node::AlterEnumStmt(alter) if alter.oldVal.is_some() => {
                 let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
-                Some((name.to_string(), Some([alter.oldVal.as_deref()?, alter.newVal.as_deref()?].map(str::to_owned))))
+                Some(name.to_string())
             }
             Node::AlterTableStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_TYPE => {
-                Some((table_name(alter.relation.as_deref()?).1, None))
+                Some(table_name(alter.relation.as_deref()?).1)
             }
             Node::RenameStmt(rename) if rename.renameType == rupg_sql::nodes::ObjectType::OBJECT_ATTRIBUTE => {
-                Some((table_name(rename.relation.as_deref()?).1, None))
+                Some(table_name(rename.relation.as_deref()?).1)
             }
             _ => None,
         }

@@ -1,5 +1,5 @@
-//! Rewrites the oids embedded in a value's binary form: the types of elements and fields, and values of `regclass` and
-//! the other `reg*` types.
+//! Rewrites the oids embedded in a value's stored form: the types of elements and fields, enum labels, and values of
+//! `regclass` and the other `reg*` types.
 
 use rupg_pgcatalog::builtin;
 
@@ -8,7 +8,7 @@ use crate::{extensions::base_type, oids::PG_CATALOG};
 /// The size of one dimension's header (length and lower bound) in an array's binary format.
 const DIMENSION_BYTES: usize = 8;
 
-/// Replaces each oid embedded in `bytes`, the binary form of a value, with `new_oid(oid)`. Used when a database is
+/// Replaces each oid embedded in `bytes`, the stored form of a value, with `new_oid(oid)`. Used when a database is
 /// copied. `type_oid` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
 /// malformed bytes. Domain constraints are not checked.
 pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
@@ -17,6 +17,7 @@ pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u3
     let element = match row.kind {
         _ if base_type::find_by_oid(type_oid).is_some() => return Some(()),
         b'd' => return renumber(row.base, rest, new_oid),
+        b'e' => return map_oid(rest, new_oid).map(drop),
         b'c' => {
             for _ in 0..map_oid(rest, &|count| count)? {
                 let field = map_oid(rest, new_oid)?;

@@ -5,7 +5,7 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
 
-use crate::{SessionSnapshot, extensions::base_type, kernel::register_type, values::io};
+use crate::{extensions::base_type, kernel::register_type, values::stored};
 
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
@@ -69,11 +69,11 @@ pub fn is_ordered(oid: u32) -> bool {
     crate::functions::operators::default_operators(oid).is_some()
 }
 
-/// Returns a canonical binary form, which is the same for all equal values. Fails with 22P03 for malformed bytes.
-pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
-    let mut value = io::receive(oid, -1, binary, &SessionSnapshot::default())?;
+/// Converts a stored form to the one that is the same for all equal values. Fails with 22P03 for malformed bytes.
+pub fn canonical(oid: u32, bytes: &[u8]) -> Result<Vec<u8>> {
+    let mut value = stored::decode(oid, bytes)?;
     make_canonical(oid, &mut value)?;
-    io::send(oid, &value)
+    stored::encode(oid, &value)
 }
 
 fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
@@ -208,6 +208,7 @@ mod tests {
     use std::cmp::Ordering;
 
     use super::*;
+    use crate::{SessionSnapshot, values::io};
 
     fn compared(oid: u32, texts: &[&str]) {
         let session_snapshot = SessionSnapshot::default();

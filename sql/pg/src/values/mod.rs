@@ -1,6 +1,7 @@
 //! Operations on values that need no SQL statement: text and binary conversion, index key encoding, and calls of
 //! built-in operators and casts.
 
+mod binary_parts;
 pub(crate) mod builtin;
 pub mod embedded_oids;
 pub mod embedded_text;
@@ -11,6 +12,7 @@ pub mod io;
 pub mod keys;
 pub mod spatial_index;
 pub mod spatial_terms;
+pub mod stored;
 pub mod terms;
 
 pub(crate) mod any_array;

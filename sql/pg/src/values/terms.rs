@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use rupg_common::Result;
 use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, oid};
 
-use crate::values::{io, keys};
+use crate::values::{keys, stored};
 
 /// The maximum length of a term (key) in an inverted index. Longer terms are truncated, so a search may find false
 /// matches with the same prefix.
@@ -68,7 +68,7 @@ pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
                 .values
                 .iter()
                 .flatten()
-                .map(|value| Ok(truncated_term(&[&io::send(element, value)?])))
+                .map(|value| Ok(truncated_term(&[&stored::encode(element, value)?])))
                 .collect::<Result<_>>()?
         }
         _ => BTreeSet::new(),

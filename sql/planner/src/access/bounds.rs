@@ -158,7 +158,7 @@ impl<'a> IndexMatch<'a> {
     }
 
     /// Returns how many leading index columns can be read in enum order, should they be enums. Index keys hold an
-    /// enum's label text, so enum order is only possible by scanning one key range per label.
+    /// enum label's oid, so enum order is only possible by scanning one key range per label.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equalities.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equalities.len() + 1 } else { 1 };

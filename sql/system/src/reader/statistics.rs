@@ -68,9 +68,9 @@ pub(super) struct DistributionColumns {
     type_and_collation: (u32, u32),
 }
 
-/// Decodes values of the type `type_oid` from its binary format.
-fn decode(listed: &[Vec<u8>], type_oid: u32, session_snapshot: &SessionSnapshot) -> pg::Result<Vec<Value>> {
-    listed.iter().map(|bytes| pg::io::receive(type_oid, -1, bytes, session_snapshot)).collect()
+/// Decodes values of the type `type_oid` from their stored form.
+fn decode(listed: &[Vec<u8>], type_oid: u32) -> pg::Result<Vec<Value>> {
+    listed.iter().map(|bytes| pg::stored::decode(type_oid, bytes)).collect()
 }
 
 impl DistributionColumns {
@@ -92,11 +92,7 @@ impl DistributionColumns {
         let floats = |numbers: &[f32]| array_or_null(numbers.iter().copied().map(Value::Float4));
         let elements = match (&distribution.elements, element_type(type_and_collation.0)) {
             (Some(element_statistics), Some(element)) => [
-                pg::aggregate::value_list(
-                    element,
-                    decode(&element_statistics.values, element, session_snapshot)?,
-                    session_snapshot,
-                )?,
+                pg::aggregate::value_list(element, decode(&element_statistics.values, element)?, session_snapshot)?,
                 floats(&element_statistics.frequencies),
                 floats(&element_statistics.count_histogram),
             ],
@@ -189,7 +185,7 @@ impl ColumnStatistics {
             ((index.oid, index.name.to_string()), name, Vec::from_iter(table.visible().map(|(at, _)| at)), collation)
         };
 
-        let values = decode(&record.distribution.values, record.type_oid, session_snapshot).ok()?;
+        let values = decode(&record.distribution.values, record.type_oid).ok()?;
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
         let type_and_collation = (record.type_oid, collation);
         let distribution =

@@ -89,6 +89,7 @@ struct FieldTarget {
     id: u32,
     slot: usize,
     column_type: ColumnType,
+    /// Whether the field is the value's [stored form](pg::stored).
     is_opaque: bool,
     /// The value for rows that predate the column: the default at the time of ADD COLUMN, encoded as a one-column row.
     missing_value: Option<bytes::Bytes>,
@@ -120,7 +121,7 @@ impl RowDecoder {
                     id: column.id,
                     slot,
                     column_type,
-                    is_opaque: column_type.is_opaque(),
+                    is_opaque: !column_type.pg_type.is_known(),
                     missing_value: column.missing.clone(),
                     enum_label_cache: Vec::new(),
                 }),

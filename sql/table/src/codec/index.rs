@@ -249,7 +249,7 @@ struct IndexExpressions {
 
 fn sort_type(column_type: ColumnType, order: KeyOrder) -> Option<u32> {
     let own_oid = column_type.pg_type.oid();
-    if !order.by_sort_key || !column_type.is_opaque() || pg::types::is_of_extension(own_oid) {
+    if !order.by_sort_key || column_type.pg_type.is_known() || pg::types::is_of_extension(own_oid) {
         return None;
     }
 
@@ -407,9 +407,9 @@ impl IndexCodec {
             // TYPE.
             Ok(computed) => {
                 let keys = computed.keys.iter().zip(&computed.sort_types);
-                keys.map(|(key, sorted)| sorted.map_or(key.gives().key_type(), |_| PgType::Bytea)).collect()
+                keys.map(|(key, sorted)| sorted.map_or(key.gives().pg_type, |_| PgType::Bytea)).collect()
             }
-            Err(_) => index.keys.iter().map(|key| key.column_type.key_type()).collect(),
+            Err(_) => index.keys.iter().map(|key| key.column_type.pg_type).collect(),
         };
 
         let column = |(at, pg_type): (usize, PgType)| {

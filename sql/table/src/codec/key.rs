@@ -6,9 +6,9 @@
 //!   floats                   IEEE bits; negative: all flipped, others: sign flipped; −0 is 0, NaN the greatest
 //!   uuid, oid                as they are, big endian
 //!   text, bytea              bytes with 00 → 00 FF, then 00 01                       ("a" < "a\0" < "ab")
-//!   numeric                  02 for 0; 03 ‖ exponent i16+8000h ‖ digit pairs 1…100 ‖ 00; negative: 01 ‖ all flipped
+//!   numeric                  the same under every modifier                           (see numeric_key.rs)
 //!   opaque types             as bytea: the sort key, which may be empty (`pg::eval::key_prefix`); then
-//!                            as bytea: the binary form of the canonical value (1 for 1.00, citext in lower case)
+//!                            as bytea: the stored form of the canonical value (1 for 1.00, citext in lower case)
 //!   nullable column          one byte before it: 01 value, 02 NULL (NULLS LAST); NULLS FIRST: 00 NULL
 //!   DESC                     all bytes of the value flipped
 //! ```
@@ -20,12 +20,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     ColumnDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
+    types::{
+        Datum, PgType, Text,
+        binary::{self, BinaryNumeric},
+    },
 };
 
 use pg::collation::Collator;
 
-use super::ByteBuffer;
+use super::{ByteBuffer, numeric_key};
 
 /// Maximum length of an encoded key, in bytes. Keys are also stored in locks, region boundaries and routing tables.
 pub const MAX_KEY_BYTES: usize = 8 * 1024;
@@ -35,12 +38,6 @@ const NOT_NULL: u8 = 0x01;
 const NULL_LAST: u8 = 0x02;
 const ESCAPED: u8 = 0xff;
 const TERMINATOR: u8 = 0x01;
-const NEGATIVE: u8 = 0x01;
-const ZERO: u8 = 0x02;
-const POSITIVE: u8 = 0x03;
-const NAN: u8 = 0x04;
-/// The bias that is added to a numeric's decimal exponent (−38 to 38), so that it sorts as an unsigned number.
-const EXPONENT_BIAS: i32 = 0x8000;
 
 /// How a column is encoded in a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +61,7 @@ impl KeyColumn {
     }
     /// Returns the encoding of a table's column as part of a primary key: ascending and never NULL.
     pub fn of(column: &ColumnDescriptor) -> Self {
-        KeyColumn { collator: column.collator, ..KeyColumn::primary(column.column_type.key_type()) }
+        KeyColumn { collator: column.collator, ..KeyColumn::primary(column.column_type.pg_type) }
     }
     /// Whether the encoding drops a value's trailing blanks.
     pub fn trims_blanks(self) -> bool {
@@ -117,6 +114,12 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
     match datum {
         _ if let Some(collator) = column.collator => encode_collated(datum, collator, column.trims_blanks(), out),
         Datum::Text(text) if column.trims_blanks() => encode_bytes(text.as_str().trim_end_matches(' ').as_bytes(), out),
+        Datum::Other(bytes) | Datum::Bytea(bytes)
+            if column.pg_type == PgType::Numeric
+                && let Some(number) = BinaryNumeric::read(bytes) =>
+        {
+            numeric_key::encode_binary(&number, out);
+        }
         _ if column.pg_type.is_known() || datum.is_null() => encode_value(datum, out),
         _ => encode_opaque(datum, column, out),
     }
@@ -155,8 +158,7 @@ fn decode_collated(key: Vec<u8>, column: KeyColumn) -> SqlResult<Datum> {
 /// bytes.
 fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
     let oid = column.pg_type.oid();
-    let mut bytes = BytesMut::new();
-    binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);
+    let bytes = binary::stored(datum, column.pg_type.plain());
     if column.has_prefix() {
         encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);
     }
@@ -188,7 +190,7 @@ fn encode_value(datum: &Datum, out: &mut impl ByteBuffer) {
         Datum::Uuid(v) => out.put_slice(v),
         Datum::Text(v) => encode_bytes(v.as_bytes(), out),
         Datum::Bytea(v) => encode_bytes(v, out),
-        Datum::Numeric(v) => encode_numeric(v, out),
+        Datum::Numeric(v) => numeric_key::encode_decimal(v, out),
     }
 }
 
@@ -201,32 +203,6 @@ fn encode_bytes(bytes: &[u8], out: &mut impl ByteBuffer) {
     }
     out.put_slice(rest);
     out.put_slice(&[0, TERMINATOR]);
-}
-
-fn encode_numeric(value: &Decimal, out: &mut impl ByteBuffer) {
-    if value.is_zero() || value.is_nan() {
-        return out.put_u8(if value.is_nan() { NAN } else { ZERO });
-    }
-
-    out.put_u8(if value.mantissa() < 0 { NEGATIVE } else { POSITIVE });
-    let start = out.len();
-    let digits = value.mantissa().unsigned_abs().to_string();
-    // value = 0.d1d2d3… × 10^exponent
-    let exponent = digits.len() as i32 - i32::from(value.scale());
-    out.put_u16((exponent + EXPONENT_BIAS) as u16);
-
-    let digits = digits.trim_end_matches('0').as_bytes();
-    for pair in digits.chunks(2) {
-        let low = pair.get(1).map_or(0, |digit| digit - b'0');
-        out.put_u8((pair[0] - b'0') * 10 + low + 1);
-    }
-    out.put_u8(0);
-
-    if value.mantissa() < 0 {
-        for byte in &mut out[start..] {
-            *byte = !*byte;
-        }
-    }
 }
 
 /// Decodes one column from the front of `key`, and advances `key`. Fails with XX001 if the bytes are not valid for the
@@ -260,7 +236,7 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
         }
         PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(take_array(key, flip)?)),
         PgType::Uuid => Datum::Uuid(take_array(key, flip)?),
-        PgType::Numeric => Datum::Numeric(decode_numeric(key, flip)?),
+        PgType::Numeric => numeric_key::decode(key, flip).ok_or_else(corrupt)?,
         PgType::Bytea => Datum::Bytea(Bytes::from(decode_bytes(key, flip)?)),
         PgType::Void => Datum::Null,
         _ if column.collator.is_some() => decode_collated(decode_bytes(key, flip)?, column)?,
@@ -318,46 +294,11 @@ fn decode_bytes(key: &mut &[u8], flip: u8) -> SqlResult<Vec<u8>> {
     }
 }
 
-fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
-    let (negative, flip) = match take(key, 1)?[0] ^ flip {
-        ZERO => return Ok(Decimal::from_i64(0)),
-        NAN => return Ok(Decimal::NAN),
-        POSITIVE => (false, flip),
-        NEGATIVE => (true, !flip),
-        _ => return Err(corrupt()),
-    };
-
-    let exponent = i32::from(u16::from_be_bytes(take_array(key, flip)?)) - EXPONENT_BIAS;
-    let len = key.iter().position(|byte| byte ^ flip == 0).ok_or_else(corrupt)?;
-    let mut mantissa: i128 = 0;
-    for byte in take(key, len)? {
-        let pair = i128::from((byte ^ flip) - 1);
-        mantissa = mantissa.checked_mul(100).and_then(|m| m.checked_add(pair)).ok_or_else(corrupt)?;
-    }
-    take(key, 1)?;
-
-    let mut mantissa = if negative { -mantissa } else { mantissa };
-    let mut scale = len as i32 * 2 - exponent;
-
-    // Strip trailing zeros. The encoder pads an odd number of digits with a 0, which could push the scale above its
-    // maximum.
-    while scale > 0 && mantissa % 10 == 0 {
-        mantissa /= 10;
-        scale -= 1;
-    }
-    if scale < 0 {
-        let power = 10i128.checked_pow(scale.unsigned_abs()).ok_or_else(corrupt)?;
-        mantissa = mantissa.checked_mul(power).ok_or_else(corrupt)?;
-        scale = 0;
-    }
-
-    u8::try_from(scale).ok().and_then(|scale| Decimal::new(mantissa, scale)).ok_or_else(corrupt)
-}
-
 #[cfg(test)]
 mod tests {
     use std::cmp::Ordering;
 
+    use catalog::types::Decimal;
     use proptest::prelude::*;
 
     use super::*;

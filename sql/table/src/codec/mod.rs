@@ -16,6 +16,7 @@ pub mod index;
 pub mod key;
 pub mod key_text;
 pub mod locator;
+mod numeric_key;
 pub mod row;
 mod shards;
 pub mod table;

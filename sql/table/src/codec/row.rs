@@ -5,10 +5,13 @@
 //!   field   (column id << 3 | kind) varint ‖ payload
 //!   kind 0  varint, zigzag       booleans, integers, dates, timestamps, oid
 //!   kind 1  8 bytes LE           double precision
-//!   kind 2  length varint ‖ …    text, bytea, uuid, numeric (scale u8 ‖ mantissa, least two's complement BE), opaque values
+//!   kind 2  length varint ‖ …    text, bytea, uuid, numeric, opaque values
 //!   kind 3  –                    explicit NULL, in a column where an absent field means the ADD COLUMN default
 //!   kind 5  4 bytes LE           real
 //! ```
+//!
+//! A numeric is `scale u8 ‖ mantissa, least two's complement BE` if a [`Decimal`] can hold it, and otherwise
+//! `FE ‖ PostgreSQL's binary form`. Its column's modifier plays no part, so a wider column takes the rows as they are.
 //!
 //! A field's length is known without its column's type, so the fields of dropped columns can be skipped.
 //!
@@ -17,7 +20,10 @@
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, Decimal, PgType, Text},
+    types::{
+        ColumnType, Datum, Decimal, PgType, Text,
+        binary::{self, BinaryNumeric},
+    },
 };
 
 use super::ByteBuffer;
@@ -34,6 +40,8 @@ const FIXED_64: u64 = 1;
 const LENGTH: u64 = 2;
 const NULL: u64 = 3;
 const FIXED_32: u64 = 5;
+/// The first byte of a numeric that no [`Decimal`] can hold. It is no valid scale.
+const WIDE_NUMERIC: u8 = 0xfe;
 
 fn corrupt(description: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a row does not decode: {description}"))
@@ -107,6 +115,14 @@ pub fn push<B: ByteBuffer>(column_id: u32, datum: &Datum, out: &mut B) {
     put_varint(zigzag(varint), out);
 }
 
+/// Like [`push`], for a numeric in PostgreSQL's binary form.
+pub(super) fn push_binary_numeric(column_id: u32, binary: &[u8], out: &mut impl ByteBuffer) {
+    match BinaryNumeric::read(binary).and_then(|number| number.to_decimal()) {
+        Some(decimal) => push(column_id, &Datum::Numeric(decimal), out),
+        None => push(column_id, &Datum::Other([&[WIDE_NUMERIC], binary].concat().into()), out),
+    }
+}
+
 /// Appends the field that holds the row's `xmin`.
 pub(super) fn push_xmin(xmin: u32, out: &mut impl ByteBuffer) {
     put_varint(u64::from(XMIN_FIELD) << 3 | FIXED_32, out);
@@ -163,6 +179,11 @@ impl<'a> StoredValue<'a> {
         let wrong = || corrupt(&format!("a field is no {}", pg_type.sql_name()));
         Ok(match (pg_type, payload) {
             (_, Payload::Null) => Datum::Null,
+            (PgType::Numeric, Payload::Bytes([WIDE_NUMERIC, wide @ ..])) => Datum::Other(self.to_owned_field(wide)),
+            (PgType::Numeric, Payload::Bytes(v)) => {
+                let number = Datum::Numeric(unpack(v).ok_or_else(wrong)?);
+                if column_type.is_opaque() { Datum::Other(binary::stored(&number, column_type)) } else { number }
+            }
             (_, Payload::Bytes(v)) if column_type.is_opaque() => Datum::Other(self.to_owned_field(v)),
             (PgType::Bool, Payload::Varint(v)) => Datum::Bool(v != 0),
             (PgType::Int2, Payload::Varint(v)) => Datum::Int2(v.try_into().map_err(|_| wrong())?),
@@ -178,7 +199,6 @@ impl<'a> StoredValue<'a> {
             (PgType::Float4, Payload::Fixed32(v)) => Datum::Float4(f32::from_le_bytes(v)),
             (PgType::Uuid, Payload::Bytes(v)) => Datum::Uuid(v.try_into().map_err(|_| wrong())?),
             (PgType::Bytea, Payload::Bytes(v)) => Datum::Bytea(self.to_owned_field(v)),
-            (PgType::Numeric, Payload::Bytes(v)) => Datum::Numeric(unpack(v).ok_or_else(wrong)?),
             (text, Payload::Bytes(v)) if text.is_text() => {
                 Datum::Text(Text::from_utf8(self.to_owned_field(v)).map_err(|_| wrong())?)
             }
@@ -242,7 +262,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Decodes the payload of a numeric field. Returns `None` if it is corrupt.
+/// Decodes the payload of a numeric field. Returns `None` if it is corrupt, or if no [`Decimal`] can hold it.
 #[inline]
 pub fn unpack(bytes: &[u8]) -> Option<Decimal> {
     let (scale, mantissa) = bytes.split_first()?;
@@ -287,8 +307,7 @@ mod tests {
         let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let (column_id, payload) = fields.next_field().unwrap().unwrap();
-            // Give numerics a precision. Without one, they would be stored in PostgreSQL's binary format instead of
-            // FlareDB's own.
+            // Give numerics a precision. Without one, they would be decoded to PostgreSQL's binary format.
             let column_type = ColumnType { pg_type, type_mod: (38 << 16) + 4 };
             assert_eq!((column_id, StoredValue::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
         }

@@ -5,7 +5,7 @@ use catalog::{
     ColumnDescriptor, TableDescriptor,
     descriptor::PRIMARY_INDEX,
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, FormatSettings, PgType, binary},
+    types::{ColumnType, Datum, PgType, binary},
 };
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
@@ -38,6 +38,49 @@ struct Column {
     missing_value: Datum,
 }
 
+impl Column {
+    /// Fails with 22003 or 22001 for a value that exceeds the column's type, and with XX000 for one of another type.
+    /// Callers cast values first, and this keeps a mistake of theirs from making the row unreadable.
+    fn check(&self, datum: &Datum) -> SqlResult<()> {
+        let pg_type = self.column_type.pg_type;
+        let is_of_type = match datum {
+            Datum::Null => true,
+            _ if self.is_opaque => true,
+            Datum::Text(text) => {
+                // A text has no more characters than bytes.
+                if self.column_type.max_characters().is_some_and(|most| text.as_bytes().len() > most as usize) {
+                    self.column_type.fit(datum.clone())?;
+                }
+                pg_type.is_text()
+            }
+            Datum::Numeric(number) => match self.column_type.precision_scale() {
+                Some((precision, scale)) => number.fit(precision, scale)?.scale() == number.scale(),
+                None => false,
+            },
+            Datum::Timestamp(_) | Datum::TimestampTz(_) => matches!(pg_type, PgType::Timestamp | PgType::TimestampTz),
+            _ if pg_type.is_oid() => datum.as_i64().is_some_and(|oid| u32::try_from(oid).is_ok()),
+            _ => datum.pg_type() == pg_type,
+        };
+
+        if !is_of_type {
+            let name = self.column_type.sql_name();
+            return Err(SqlError::internal(format!("a value was to be stored as {name} without a cast to that type")));
+        }
+        Ok(())
+    }
+}
+
+/// Appends the field of a value that is not NULL. `is_opaque` is [`ColumnType::is_opaque`].
+fn push_field(id: u32, column_type: ColumnType, is_opaque: bool, datum: &Datum, out: &mut impl ByteBuffer) {
+    match (datum, column_type.pg_type) {
+        _ if !is_opaque => row::push(id, datum, out),
+        (Datum::Other(number), PgType::Numeric) => row::push_binary_numeric(id, number, out),
+        (_, PgType::Numeric) => row::push_binary_numeric(id, &binary::stored(datum, column_type), out),
+        (Datum::Other(_), pg_type) if !pg_type.is_shown() => row::push(id, datum, out),
+        _ => row::push(id, &Datum::Other(binary::stored(datum, column_type)), out),
+    }
+}
+
 /// A column's value while a row is decoded.
 pub enum Cell<'a> {
     /// A value decoded from the key, or the default of a column that was added after the row was written.
@@ -53,8 +96,10 @@ pub struct TableCodec {
     columns: Vec<Column>,
     key: Vec<(usize, KeyColumn)>,
     shards: Shards,
-    /// Positions of the columns that are stored in the value, sorted by column id.
+    /// Positions of the columns that are decoded from the value, sorted by column id.
     by_id: Vec<usize>,
+    /// Positions of the columns that are stored in the value, sorted by column id.
+    stored_by_id: Vec<usize>,
 }
 
 impl TableCodec {
@@ -73,9 +118,14 @@ impl TableCodec {
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
 
         let key = table.key.iter().map(|at| (*at, KeyColumn::of(&table.columns[*at]))).collect();
-        let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
-        by_id.sort_by_key(|at| columns[*at].id);
-        TableCodec { storage_id: table.storage_id, columns, key, shards: Shards::new(table.hash_shards), by_id }
+        let shards = Shards::new(table.hash_shards);
+
+        // A key lacks the scale of a numeric. The modifier supplies it only until the column is widened to none.
+        let is_stored = |at: &usize| !columns[*at].in_key || columns[*at].column_type.pg_type == PgType::Numeric;
+        let mut stored_by_id = Vec::from_iter((0..columns.len()).filter(is_stored));
+        stored_by_id.sort_by_key(|at| columns[*at].id);
+        let by_id = stored_by_id.iter().copied().filter(|at| !columns[*at].in_key).collect();
+        TableCodec { storage_id: table.storage_id, columns, key, shards, by_id, stored_by_id }
     }
 
     fn encode_key<'a>(&self, values: impl Iterator<Item = &'a Datum>, out: &mut impl ByteBuffer) -> SqlResult<()> {
@@ -114,7 +164,8 @@ impl TableCodec {
         self.stamped_value(row, Xmin::FROZEN)
     }
 
-    /// Encodes the value to store for a row version. Fails with 54000 if the row is too big.
+    /// Encodes the value to store for a row version. Fails with 54000 if the row is too big, and for a value that its
+    /// column's type cannot hold.
     pub fn stamped_value(&self, row: &[Datum], xmin: Xmin) -> SqlResult<Bytes> {
         let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
         self.encode_value(row, xmin, &mut out).map(|()| out.freeze())
@@ -127,20 +178,18 @@ impl TableCodec {
     }
 
     fn encode_value(&self, row: &[Datum], xmin: Xmin, out: &mut impl ByteBuffer) -> SqlResult<()> {
+        for (column, datum) in self.columns.iter().zip(row) {
+            column.check(datum)?;
+        }
+
         row::start(out);
         xmin.push(out);
-
-        for at in &self.by_id {
+        for at in &self.stored_by_id {
             let column = &self.columns[*at];
-            match &row[*at] {
-                datum @ Datum::Other(_) if !column.column_type.pg_type.is_shown() => row::push(column.id, datum, out),
-                datum if column.is_opaque && !datum.is_null() => {
-                    let mut bytes = BytesMut::new();
-                    binary::send(datum, column.column_type, &FormatSettings::default(), &mut bytes);
-                    row::push(column.id, &Datum::Other(bytes.freeze()), out);
-                }
-                datum if datum.is_null() && !column.missing_value.is_null() => row::push_null(column.id, out),
-                datum => row::push(column.id, datum, out),
+            if !row[*at].is_null() {
+                push_field(column.id, column.column_type, column.is_opaque, &row[*at], out);
+            } else if !column.missing_value.is_null() {
+                row::push_null(column.id, out);
             }
         }
 
@@ -268,12 +317,8 @@ pub(super) fn is_decodable_from_key(column: &ColumnDescriptor) -> bool {
 pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
     let mut out = BytesMut::new();
     row::start(&mut out);
-    if column.column_type.is_opaque() && !value.is_null() {
-        let mut bytes = BytesMut::new();
-        binary::send(value, column.column_type, &FormatSettings::default(), &mut bytes);
-        row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
-    } else {
-        row::push(column.id, value, &mut out)
+    if !value.is_null() {
+        push_field(column.id, column.column_type, column.column_type.is_opaque(), value, &mut out);
     }
     out.freeze()
 }

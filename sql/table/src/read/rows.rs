@@ -10,8 +10,9 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult},
     types::{
-        ColumnType, Datum,
+        ColumnType, Datum, PgType,
         arrow::{ColumnBuilder, stored_field},
+        binary,
     },
 };
 
@@ -148,6 +149,11 @@ fn append_directly(builder: &mut ColumnBuilder, payload: Payload<'_>) -> Option<
         (ColumnBuilder::Date(values), Payload::Varint(value)) => values.append_value(value.try_into().ok()?),
         (ColumnBuilder::Timestamp(values), Payload::Varint(value)) => values.append_value(value),
         (ColumnBuilder::Text(values), Payload::Bytes(bytes)) => values.append_value(std::str::from_utf8(bytes).ok()?),
+        (ColumnBuilder::Opaque(values, column_type), Payload::Bytes(bytes))
+            if column_type.pg_type == PgType::Numeric =>
+        {
+            values.append_value(binary::stored(&Datum::Numeric(row::unpack(bytes)?), *column_type));
+        }
         (ColumnBuilder::Opaque(values, _), Payload::Bytes(bytes)) => values.append_value(bytes),
         (ColumnBuilder::Numeric(values, scale), Payload::Bytes(bytes)) => {
             values.append_value(row::unpack(bytes).filter(|value| value.scale() == *scale)?.mantissa());

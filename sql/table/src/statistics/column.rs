@@ -88,7 +88,7 @@ impl ColumnRecord {
         let mut distribution = adapt_to_type(&sampled_distribution, values, type_oid, collator, rows, target)?;
         let mut listed_values = Vec::new();
         for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
-            listed_values.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);
+            listed_values.push(pg::stored::encode(type_oid, &values[ranks.first_rows[*number as usize]])?);
             *number = listed_values.len() as u32 - 1;
         }
         distribution.values = listed_values;

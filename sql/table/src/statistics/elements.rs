@@ -141,7 +141,7 @@ impl ElementDistribution {
 
         let rows = counter.row_counts.len() as f64;
         Ok(Some(ElementDistribution {
-            values: common.iter().map(|tally| pg::io::send(element, &tally.value)).collect::<pg::Result<_>>()?,
+            values: common.iter().map(|tally| pg::stored::encode(element, &tally.value)).collect::<pg::Result<_>>()?,
             frequencies: counts.into_iter().map(|count| (count as f64 / rows) as f32).collect(),
             count_histogram: if are_arrays { counter.count_histogram(target.max(2) as usize) } else { Vec::new() },
         }))

@@ -74,7 +74,8 @@ pub(super) fn average_width(values: &[Value], type_oid: u32) -> u32 {
     if let Some(fixed) = pg::catalog::type_of(type_oid).and_then(|row| u32::try_from(row.layout.length).ok()) {
         return fixed;
     }
-    let sizes = values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::io::send(type_oid, value).ok());
+    let sizes =
+        values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::stored::encode(type_oid, value).ok());
     let (count, bytes) =
         sizes.fold((0, 0), |(count, bytes), sent| (count + 1_usize, bytes + sent.len() + HEADER_BYTES));
     (bytes / count.max(1)) as u32
@@ -175,7 +176,7 @@ impl Definition {
                 adapt_to_type(&data.keys[at], &all_values[at], type_oid, key.collator(), rows as f64, target)?;
             let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
             data.keys[at].values =
-                listed.map(|row| pg::io::send(type_oid, &all_values[at][row])).collect::<pg::Result<_>>()?;
+                listed.map(|row| pg::stored::encode(type_oid, &all_values[at][row])).collect::<pg::Result<_>>()?;
             data.keys[at].width = average_width(&all_values[at], type_oid);
         }
         Ok(data)

@@ -3,9 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use catalog::{
     error::SqlResult,
-    types::{ColumnType, Datum, Decimal, PgType, numeric::MAX_PRECISION, values},
+    types::{ColumnType, Datum, PgType, values},
 };
-use pg::{Numeric, Runtime, Value, oid, operators};
+use pg::{Runtime, Value, oid, operators};
 use table::codec::key::{self, KeyColumn};
 
 /// The type and key encoding of one index column.
@@ -26,7 +26,7 @@ pub struct KeyType {
     is_canonical: bool,
     /// For a type that is stored in PostgreSQL's binary format (an opaque type): whether its keys sort like its values.
     is_ordered: bool,
-    /// For an enum: the OIDs and names of its labels, in enum order. Index keys hold the names, which sort differently,
+    /// For an enum: the OIDs and names of its labels, in enum order. Index keys hold the OIDs, which sort differently,
     /// so a scan in enum order reads one key range per label.
     pub labels: Option<&'static [(u32, String)]>,
 }
@@ -78,6 +78,7 @@ impl KeyType {
             kept_characters: kept_characters.filter(may_be_longer),
             is_canonical,
             is_ordered: pg::eval::has_binary_order(class)
+                || encoding.pg_type == PgType::Numeric
                 || encoding.collator.is_some()
                 || (encoding.has_prefix() && pg::eval::has_prefix_order(type_oid, runtime)),
             labels: pg::eval::enum_labels(class),
@@ -123,7 +124,7 @@ impl KeyType {
                 Datum::Bytea(pg::eval::stored_sort_key(self.base_type.pg_type.oid(), &value)?.into())
             }
             value if self.column_type.is_opaque() => {
-                Datum::Other(Bytes::from(pg::io::send(self.column_type.pg_type.oid(), &value)?))
+                Datum::Other(Bytes::from(pg::stored::encode(self.column_type.pg_type.oid(), &value)?))
             }
             Value::Text(mut text) => {
                 if self.class == oid::BPCHAR {
@@ -165,11 +166,6 @@ impl KeyType {
                 let floor = if f64::from(nearest) > number { nearest.next_down() } else { nearest };
                 (Value::Float4(floor), exact_if(number.is_nan() || f64::from(floor) == number))
             }
-            (_, Value::Numeric(number)) if let Some((_, scale)) = self.column_type.precision_scale() => {
-                let floor = decimal_floor(&number, scale)?;
-                let placement = exact_if(floor.compare(&number).is_eq());
-                (Value::Numeric(floor), placement)
-            }
             (_, Value::Timestamp(time) | Value::TimestampTz(time))
                 if time > LAST_TIMESTAMP && time != i64::MAX && !self.column_type.is_opaque() =>
             {
@@ -178,20 +174,4 @@ impl KeyType {
             (_, value) => (value, KeyPlacement::Exact),
         })
     }
-}
-
-/// Rounds `number` down to a [`Decimal`] with this scale.
-fn decimal_floor(number: &Numeric, scale: u8) -> Option<Numeric> {
-    if number.compare(&Numeric::NAN).is_eq() {
-        return Some(Numeric::NAN);
-    }
-
-    let most = 10_i128.pow(MAX_PRECISION.into()) - 1;
-    let numeric = |units| Numeric::from_decimal(units, scale.into());
-    let units = match number.to_decimal(scale.into()) {
-        Some(nearest) => (nearest - i128::from(numeric(nearest).compare(number).is_gt())).min(most),
-        None if number.compare(&numeric(0)).is_gt() => most,
-        None => return None,
-    };
-    Decimal::new(units, scale).map(|_| numeric(units))
 }

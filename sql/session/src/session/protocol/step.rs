@@ -184,13 +184,15 @@ impl RowBatch {
             };
             match &self.data {
                 RowData::Datums(datums) => {
-                    self.encode_cell(&datums[row * width + column], column, format, &mut scratch, out);
+                    self.encode_cell(&datums[row * width + column], column, format, &mut scratch, out)?;
                 }
-                RowData::Columns(_) => self.encode_cell(&self.datum(row, column)?, column, format, &mut scratch, out),
+                RowData::Columns(_) => {
+                    self.encode_cell(&self.datum(row, column)?, column, format, &mut scratch, out)?;
+                }
                 RowData::Stored(rows) => match &stored[column] {
                     Value::Text(text) if self.try_put_text_cell(text, column, out) => {}
-                    Value::Text(_) => self.encode_cell(&rows.datum(row, column)?, column, format, &mut scratch, out),
-                    Value::Datum(datum) => self.encode_cell(datum, column, format, &mut scratch, out),
+                    Value::Text(_) => self.encode_cell(&rows.datum(row, column)?, column, format, &mut scratch, out)?,
+                    Value::Datum(datum) => self.encode_cell(datum, column, format, &mut scratch, out)?,
                 },
             }
         }
@@ -224,7 +226,14 @@ impl RowBatch {
     }
 
     /// Appends one cell of a DataRow: its length, or -1 for NULL, and its bytes. `scratch` is a reusable buffer.
-    fn encode_cell(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
+    fn encode_cell(
+        &self,
+        datum: &Datum,
+        column: usize,
+        format: Format,
+        scratch: &mut String,
+        out: &mut BytesMut,
+    ) -> SqlResult<()> {
         let column_type = self.shape.types[column];
         match (datum, format) {
             (Datum::Null, _) => out.put_i32(-1),
@@ -240,11 +249,12 @@ impl RowBatch {
                 // The length is known only afterwards, so reserve its four bytes.
                 let start = out.len();
                 out.put_i32(0);
-                binary::send(datum, column_type, &self.shape.settings, out);
+                binary::send(datum, column_type, &self.shape.settings, out)?;
                 let len = (out.len() - start - 4) as i32;
                 out[start..start + 4].copy_from_slice(&len.to_be_bytes());
             }
         }
+        Ok(())
     }
 }
 

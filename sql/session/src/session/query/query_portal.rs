@@ -515,7 +515,7 @@ impl Session {
                         value if column.pg_type.is_shown() => {
                             Datum::shown(&pg::io::send(oid, &value)?, &runtime.output(oid, &value)?)
                         }
-                        value if column.is_opaque() => Datum::Other(pg::io::send(oid, &value)?.into()),
+                        value if column.is_opaque() => Datum::Other(pg::stored::encode(oid, &value)?.into()),
                         value => values::datum(value, *column)?,
                     });
                 }

@@ -145,7 +145,7 @@ impl ComparedKey {
         Ok(ComparedKey {
             comparison,
             column_type,
-            encoding: KeyColumn { collator, nullable, ..KeyColumn::primary(column_type.key_type()) },
+            encoding: KeyColumn { collator, nullable, ..KeyColumn::primary(column_type.pg_type) },
         })
     }
 

@@ -226,7 +226,7 @@ impl KeyComparison {
             let common = casts.as_ref().map_or(parent_type, |casts| casts.common);
             let child_collator = nondeterministic_collator(child, *at);
             let collator = nondeterministic_collator(parent, *referenced).or(child_collator);
-            let encoding = KeyColumn { nullable: true, collator, ..KeyColumn::primary(common.key_type()) };
+            let encoding = KeyColumn { nullable: true, collator, ..KeyColumn::primary(common.pg_type) };
             columns.push(ColumnComparison { encoding, casts, has_child_collation: collator == child_collator });
         }
         Ok(KeyComparison { columns, zone: zone.clone() })
@@ -337,7 +337,7 @@ fn with_analyzer<T>(catalog: &CatalogSnapshot, work: impl FnOnce(&Analyzer<'_>) 
 /// Returns whether a datum of one type is also a datum of the other, with the same key encoding.
 fn has_same_form(one: ColumnType, other: ColumnType) -> bool {
     let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
-    one.key_type() == other.key_type() || (is_text(one) && is_text(other))
+    one.pg_type == other.pg_type || (is_text(one) && is_text(other))
 }
 
 /// Returns whether both types are composite, with fields of the same types. Their values then have one binary form.

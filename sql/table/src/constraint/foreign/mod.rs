@@ -132,7 +132,7 @@ pub(super) fn project_columns(row: &[Datum], positions: &[usize]) -> Vec<Datum> 
 /// Returns the encodings that [`encode_lookup_key`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
-        let key_type = table.columns[*at].column_type.key_type();
+        let key_type = table.columns[*at].column_type.pg_type;
         key::KeyColumn {
             nullable: true,
             collator: nondeterministic_collator(table, *at),
