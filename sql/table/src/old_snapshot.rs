@@ -5,10 +5,13 @@
 //! lists each cause of a new storage, the rows that the old snapshot sees, and the substitute timestamp:
 //!
 //! ```text
-//!   CREATE, TRUNCATE, a rewrite      no rows              a time before the first row
+//!   CREATE, TRUNCATE                 no rows              a time before the first row
 //!   REFRESH MATERIALIZED VIEW        the new rows         now
-//!   a copy, as for ADD PRIMARY KEY   the snapshot's rows  now, corrected by a comparison with the old storage
+//!   a rewrite                        the snapshot's rows  now, corrected by a comparison with the old storage
 //! ```
+//!
+//! If a rewrite has given a column new values, the snapshot's rows have none for it, and the read fails with 40001.
+//! PostgreSQL shows an empty table after its own rewrites. But it rewrites less often, so that is never done here.
 //!
 //! The comparison first sums the row hashes of each storage into buckets. It then matches rows only in the buckets that
 //! differ, so its memory use grows only with the number of changes since the snapshot.
@@ -25,9 +28,10 @@ use catalog::{
     annotation::AnnotationKind,
     error::{SqlError, SqlResult},
     garbage, store,
-    types::Datum,
+    types::{ColumnType, Datum, PgType, binary, values},
 };
 use kv::{Client, ScanOptions, SubstituteSnapshot, Txn};
+use pg::Value;
 use proto::{KeyRange, Timestamp};
 
 use crate::codec::TableCodec;
@@ -54,8 +58,8 @@ impl OldSnapshot {
     /// Determines how `txn` must read `table`, which may have been rewritten since the transaction's snapshot. Returns
     /// `None` if an ordinary read at the snapshot gives the right rows.
     ///
-    /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column's
-    /// type was converted, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
+    /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column
+    /// has got new values, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let client = txn.client();
         let ts = txn.read_ts().await?;
@@ -67,8 +71,12 @@ impl OldSnapshot {
         match store::descriptor(&client.begin_at(ts), table.id).await? {
             Some(old) if old.storage_id == table.storage_id => Ok(None),
             Some(_) if txn.is_historical() => Err(unreadable()),
-            Some(old) if old.origin() == table.origin() => Ok(Some(compare(txn, &old, table).await?)),
-            Some(_) if table.family.materialized.is_some() => Ok(Some(snapshot_at(client.timestamp().await?))),
+            Some(old) if old.origin() == table.origin() && !was_empty(txn, &old).await? => {
+                Ok(Some(compare(txn, &old, table).await?))
+            }
+            Some(old) if old.origin() != table.origin() && table.family.materialized.is_some() => {
+                Ok(Some(snapshot_at(client.timestamp().await?)))
+            }
             _ => {
                 let empty_ts = find_empty_ts(client, table.storage_id, ts).await?;
                 Ok((empty_ts != ts).then(|| snapshot_at(empty_ts)))
@@ -83,7 +91,7 @@ impl OldSnapshot {
 }
 
 /// Fails with [`unreadable`] (40001) if `table` had rows at the snapshot of `txn`, but would be read as empty because it
-/// was truncated or rewritten since.
+/// was truncated since.
 pub async fn check_rows_kept(txn: &Txn, table: &TableDescriptor) -> SqlResult<()> {
     let past = txn.client().begin_at(txn.read_ts().await?);
     let Some(old) = store::descriptor(&past, table.id).await? else { return Ok(()) };
@@ -94,6 +102,18 @@ pub async fn check_rows_kept(txn: &Txn, table: &TableDescriptor) -> SqlResult<()
 /// Returns error 40001 for a snapshot that cannot read a table.
 pub fn unreadable() -> SqlError {
     SqlError::serialization("A table was changed since the transaction began.")
+}
+
+/// Returns true if the replaced storage of `old` is known to have no rows at the snapshot of `txn`.
+async fn was_empty(txn: &Txn, old: &TableDescriptor) -> SqlResult<bool> {
+    let client = txn.client();
+    let past = client.begin_at(txn.read_ts().await?);
+    Ok(!has_keys(&past, old.rows()).await? && is_retained(&client.begin().await?, old).await?)
+}
+
+/// Returns true if the deletion of the replaced storage of `old` had not begun at the snapshot of `now`.
+async fn is_retained(now: &Txn, old: &TableDescriptor) -> SqlResult<bool> {
+    Ok(now.get(&garbage::sentinel_key(old.storage_id)).await?.is_some())
 }
 
 /// Finds a timestamp at or before `ts` at which no key exists under `storage_id`. Goes back in time in doubling steps.
@@ -128,7 +148,7 @@ type ComparableRow = (Bytes, Bytes);
 struct ComparedTable<'a> {
     txn: &'a Txn,
     /// The descriptor with which to decode the stored rows. For the table before the rewrite, this is its old
-    /// descriptor, updated to the current columns.
+    /// descriptor with the columns that were added since.
     stored_descriptor: &'a TableDescriptor,
     table: &'a TableDescriptor,
 }
@@ -146,8 +166,15 @@ impl ComparedTable<'_> {
         let mut scan = txn.scan(ScanOptions { range: stored.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for (key, value) in &page.rows {
-                let row = from.decode(key, value)?;
-                let row = Vec::from_iter(sources.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
+                let stored_row = from.decode(key, value)?;
+                let mut row = Vec::with_capacity(sources.len());
+                for (source, column) in sources.iter().zip(&table.columns) {
+                    row.push(match *source {
+                        Some(at) => retype(&stored_row[at], stored.columns[at].column_type, column.column_type)?,
+                        None => Datum::Null,
+                    });
+                }
+
                 let new_key = match table.row_id() {
                     Some(_) => Bytes::new(),
                     None if table.key.iter().any(|at| row[*at].is_null()) => return Err(unreadable()),
@@ -163,9 +190,30 @@ impl ComparedTable<'_> {
     }
 }
 
-/// Returns a descriptor for decoding the rows from before a rewrite. It is a copy of `old`, with the added columns and
-/// the current column types of `table`. Fails with 40001 if the old rows cannot be decoded with those types.
+/// Returns the same value as one of the type `to`, which ALTER COLUMN TYPE has given its column without computing new
+/// values. Fails with 40001 if the two types have no common stored form.
+fn retype(datum: &Datum, from: ColumnType, to: ColumnType) -> SqlResult<Datum> {
+    if from == to || datum.is_null() {
+        return Ok(datum.clone());
+    }
+
+    let integer = || values::value(datum, from).ok()?.as_i64();
+    let value = match (from.pg_type.below_domains(), to.pg_type.below_domains()) {
+        (PgType::Int2, PgType::Int4) => integer().and_then(|number| number.try_into().ok()).map(Value::Int4),
+        (PgType::Int2 | PgType::Int4, PgType::Int8) => integer().map(Value::Int8),
+        _ => values::opaque_value(&binary::stored(datum, from), to.pg_type).ok(),
+    };
+    value.and_then(|value| values::datum(value, to).ok()).ok_or_else(unreadable)
+}
+
+/// Returns a descriptor for decoding the rows from before a rewrite: `old`, with the columns that `table` has gained.
+/// Fails with 40001 if a column has got new values since, or if the old keys can no longer be decoded.
 fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
+    let has_dropped_type = |at: &usize| pg::catalog::type_of(old.columns[*at].column_type.pg_type.oid()).is_none();
+    if old.key.iter().any(has_dropped_type) {
+        return Err(unreadable());
+    }
+
     let mut stored = old.clone();
     for (_, column) in table.visible() {
         if old.annotation(AnnotationKind::Conversion, column.id)
@@ -173,18 +221,9 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
         {
             return Err(unreadable());
         }
-
-        let Some(at) = old.columns.iter().position(|candidate| candidate.id == column.id) else {
+        if old.columns.iter().all(|candidate| candidate.id != column.id) {
             stored.columns.push(column.clone());
-            continue;
-        };
-
-        let from = old.columns[at].column_type;
-        let to = column.column_type;
-        if old.key.contains(&at) && from != to && !(from.pg_type.is_text() && to.pg_type.is_text()) {
-            return Err(unreadable());
         }
-        stored.columns[at].column_type = to;
     }
     Ok(stored)
 }
@@ -233,7 +272,7 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
     }
 
     // This check follows the scans: if the old storage was deleted meanwhile, they may have missed rows.
-    if now.get(&garbage::sentinel_key(old.storage_id)).await?.is_none() {
+    if !is_retained(&now, old).await? {
         return Err(unreadable());
     }
 

@@ -104,6 +104,19 @@ async fn schema_changes_see_each_row_of_a_large_table() {
     let jobs = "SELECT string_agg(kind, ', ' ORDER BY job_id) FROM flaredb.jobs \
         WHERE state = 'succeeded' AND done = 9000 AND kind <> 'statistics'";
     assert_eq!(rows(&client, jobs).await, "validation, index build, table rewrite");
+
+    // Wider columns and a renamed label add no second rewrite.
+    let rewrite_nothing = [
+        "CREATE TYPE mood AS ENUM ('sad')",
+        "CREATE TABLE w (id numeric(5,2) PRIMARY KEY, s varchar(3) UNIQUE, m mood)",
+        "INSERT INTO w VALUES (1, 'a', 'sad')",
+        "ALTER TABLE w ALTER id TYPE numeric, ALTER s TYPE text USING s::text",
+        "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'",
+    ];
+    for statement in rewrite_nothing {
+        rows(&client, statement).await;
+    }
+    assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.jobs WHERE kind = 'table rewrite'").await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

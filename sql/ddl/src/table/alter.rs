@@ -6,7 +6,7 @@
 //! | ADD COLUMN | unchanged, as the descriptor supplies the default; rewritten if the default is volatile |
 //! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
 //! | ADD COLUMN … GENERATED, SET EXPRESSION | rewritten if the column is stored, unchanged if it is virtual |
-//! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
+//! | TYPE | unchanged if each value stays and has the same encoding, otherwise rewritten |
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use catalog::{
     name::{RelationName, quoted},
     role::protection::Protection,
     store,
-    types::{ColumnType, Datum, PgType, values},
+    types::{ColumnType, Datum, PgType},
 };
 use gateway::Gateway;
 use pg::ObjectKind;
@@ -36,6 +36,7 @@ use super::{
     column::{self, DefaultSequence},
     create_table, default, hint,
     rewrite::{Rewrite, Source, rewrite},
+    type_change::{self, Effect, TypeChange},
 };
 use crate::{
     PendingDdl,
@@ -470,18 +471,20 @@ impl AlterScope<'_> {
             column::indexable(&new.columns[at])?;
         }
 
-        let converted = compile_conversion(pending, &self.conversions.stored_descriptor(table), &mut new, at, using)?;
+        let stored_table = self.conversions.stored_descriptor(table);
+        let (text, converted) = compile_conversion(pending, &stored_table, &mut new, at, using)?;
         crate::expressions::follow_type(pending, table, &mut new, at)?;
         for check in &new.checks {
             Expression::check(&check.expr, &new)?;
         }
 
-        let keeps_rows = using.is_none()
-            && !indexed
-            && !needs_reevaluation(table, &new, at)
-            && column.missing.is_none()
-            && is_storage_compatible(from, to);
-        let keeps_values = using.is_none() && super::rewrite_reason::is_binary_compatible(from, to, true);
+        let zone = &self.transaction.settings.time_zone;
+        let change = TypeChange { table: &stored_table, at, to, text: &text, zone };
+        let keeps_values = change.effect(&pending.catalog, &pg::SessionSnapshot::without_path())? != Effect::Computes;
+        let keeps_rows = keeps_values
+            && type_change::has_same_fields(from, to)
+            && (!indexed || type_change::has_same_keys(column, &new.columns[at]))
+            && !needs_reevaluation(table, &new, at);
 
         if let Some(stored) = new.columns[at].missing.take()
             && keeps_values
@@ -491,16 +494,8 @@ impl AlterScope<'_> {
             set_missing_value(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
         }
 
-        let source = if using.is_none() && is_binary_coercible(from, to) {
-            Source::Column(at)
-        } else if keeps_values && from.pg_type == PgType::Numeric && to.is_opaque() {
-            // PostgreSQL does not rewrite the table for this change, so an older snapshot must not find it empty.
-            let encode = move |old: &Datum| values::datum(values::value(old, from)?, PgType::Numeric.plain());
-            Source::Mapped(at, Arc::new(encode))
-        } else {
-            Source::Computed(Arc::new(converted))
-        };
-
+        let converted = Arc::new(converted);
+        let source = if keeps_values { Source::Retyped(converted) } else { Source::Computed(converted) };
         self.conversions.add(table, at, source, !keeps_rows);
         pending.put(Arc::new(new));
         Ok(())
@@ -535,14 +530,15 @@ fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &analyzer::ddl::Hint)
 }
 
 /// Compiles the expression that converts the column at position `at` to its type in `new`, and converts the column's
-/// default there. Fails with 42804 if there is no assignment cast for either.
+/// default there. Returns the expression with its bound text. Fails with 42804 if there is no assignment cast for
+/// either.
 fn compile_conversion(
     pending: &PendingDdl,
     table: &Table,
     new: &mut TableDescriptor,
     at: usize,
     using: Option<&analyzer::ddl::Expression>,
-) -> SqlResult<Expression> {
+) -> SqlResult<(String, Expression)> {
     let column = &table.columns[at];
     let to = new.columns[at].column_type;
     let text = using.map_or_else(|| quoted(&column.name), |using| using.text.clone());
@@ -565,14 +561,19 @@ fn compile_conversion(
             pending.catalog.bind(new, (new.columns[at].assignment(), &text), &pg::SessionSnapshot::without_path());
         new.columns[at].default = Some(bound.map_err(|_| cannot_cast_error("default for column", column, to))?);
     }
-    Ok(converted)
+    Ok((text, converted))
 }
 
 /// Returns true if a change of the column at position `at` calls for evaluating expressions over it again: those of
-/// indexes always, and those of checks if the collation changes.
+/// checks if the collation changes, and those of indexes unless a `numeric` or a `varchar` only gets another modifier.
 fn needs_reevaluation(old: &TableDescriptor, new: &TableDescriptor, at: usize) -> bool {
     let [before, after] =
         [old, new].map(|table| (table.declared_collation(&table.columns[at]), table.columns[at].collator));
+    let types = [old, new].map(|table| table.columns[at].column_type.pg_type);
+    if before == after && matches!(types, [PgType::Numeric, PgType::Numeric] | [PgType::Varchar, PgType::Varchar]) {
+        return false;
+    }
+
     let checks = old.checks.iter().filter(|_| before != after).map(|check| &check.expr);
     let keys =
         old.expression_indexes.iter().flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
@@ -681,33 +682,6 @@ fn cannot_cast_error(description: &str, column: &ColumnDescriptor, to: ColumnTyp
         "column" => error.with_hint(format!("You might need to specify \"USING {}::{name}\".", quoted(&column.name))),
         _ => error,
     }
-}
-
-/// Returns whether every stored value of type `from` is also a valid stored value of type `to`.
-fn is_storage_compatible(from: ColumnType, to: ColumnType) -> bool {
-    let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
-    let width =
-        |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|candidate| *candidate == pg_type);
-    match (width(from.pg_type), width(to.pg_type)) {
-        (Some(from), Some(to)) => return from <= to,
-        (None, None) => {}
-        _ => return false,
-    }
-
-    if is_text(from) && is_text(to) {
-        return to.max_characters().is_none_or(|most| from.max_characters().is_some_and(|now| now <= most));
-    }
-    match (from.precision_scale(), to.precision_scale()) {
-        (Some((now, scale)), Some((then, other))) => scale == other && now <= then,
-        // A numeric without a precision has another encoding.
-        _ => false,
-    }
-}
-
-/// Returns whether values of type `from` are valid values of type `to` both as stored and in memory. PostgreSQL does
-/// not rewrite a table for such a type change.
-fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
-    is_storage_compatible(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
 /// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it.

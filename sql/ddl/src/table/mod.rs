@@ -20,4 +20,5 @@ pub mod statistics;
 mod storage_parameters;
 pub mod truncate;
 pub(crate) mod ttl;
+mod type_change;
 pub mod typed_table;

@@ -3,6 +3,9 @@
 //! The copy, with its index entries, is committed in batches, but no published descriptor refers to it yet. The schema
 //! change's commit switches the table to the copy. If that commit never happens, the copy is deleted.
 //!
+//! The old copy stays while older snapshots are open. They see their rows if no column has got new values, and
+//! otherwise fail with 40001 ([`table::old_snapshot`]).
+//!
 //! Usually the table is locked first. A single ALTER COLUMN TYPE takes its lock only near the end ([`LateLock`]), so
 //! that others can go on reading and writing:
 //!
@@ -10,7 +13,7 @@
 //!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
 //! ```
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
@@ -21,7 +24,7 @@ use catalog::{
     planted::Planted,
     store,
     table_locks::Mode,
-    types::{Datum, FormatSettings},
+    types::{Datum, FormatSettings, PgType},
 };
 use gateway::{
     Gateway,
@@ -49,13 +52,13 @@ const CATCH_UP_ROWS: usize = 1000;
 /// Maximum rounds of copying concurrent changes before an online rewrite locks the table. Without a limit, busy writers
 /// could keep it from ever catching up.
 const MAX_ROUNDS: usize = 4;
-/// Number of sequence values reserved at a time.
-const DRAWN: u64 = 1000;
 
 /// Where a column of the new row comes from.
 pub enum Source {
     /// A column of the old row.
     Column(usize),
+    /// A cast that gives a column of the old row another type, and keeps its value.
+    Retyped(Arc<Expression>),
     /// The old row's column at this position, converted by a function.
     Mapped(usize, Mapping),
     /// An expression over the old row.
@@ -64,6 +67,13 @@ pub enum Source {
     Drawn(Sequence),
     /// A new row id.
     RowId,
+}
+
+impl Source {
+    /// Returns whether the column gets values that the old rows do not have.
+    fn gives_new_values(&self) -> bool {
+        !matches!(self, Source::Column(_) | Source::Retyped(_) | Source::RowId)
+    }
 }
 
 /// A function that converts a column's old value to its new value during a table rewrite.
@@ -89,9 +99,8 @@ impl Rewrite {
         self.sources.iter().filter_map(mapping).collect()
     }
 
-    /// Returns whether snapshots taken before the rewrite still see the table's rows. If the rewrite computes new
-    /// values, they see an empty table instead, as in PostgreSQL.
-    fn keeps_visibility(&self) -> bool {
+    /// Returns whether the copy of a row has the original's `xmin`, because PostgreSQL would not rewrite the table.
+    fn keeps_xmin(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
     }
 }
@@ -146,11 +155,9 @@ pub async fn rewrite(
 
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.reset_storage(storage_id);
-    if rewrite.keeps_visibility() {
-        rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
-        pending.copied.push(old.storage_id);
-    }
-    for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
+    rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
+    pending.copied.push(old.storage_id);
+    for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| source.gives_new_values()) {
         rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }
 
@@ -212,9 +219,9 @@ pub(crate) struct RowCopier<'a> {
     sources: Vec<Source>,
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
-    /// For each column of the new table, a stack of the sequence values that were reserved for it but not used yet.
-    sequence_values: Vec<Vec<i64>>,
-    /// Whether the copy of a row has the original's `xmin`, because PostgreSQL would not have rewritten the table.
+    /// For each column of the new table, the sequence values that were drawn for it but not used yet.
+    sequence_values: Vec<VecDeque<i64>>,
+    /// Whether the copy of a row has the original's `xmin`.
     keeps_xmin: bool,
     /// The buffer into which each old row is decoded.
     old_row: Vec<Datum>,
@@ -229,11 +236,11 @@ impl<'a> RowCopier<'a> {
         settings: FormatSettings,
         evaluator: SharedEvaluator<'a>,
     ) -> Self {
-        let keeps_xmin = rewrite.keeps_visibility();
+        let keeps_xmin = rewrite.keeps_xmin();
         let Rewrite { new, sources, checks } = rewrite;
         let source_codec = TableCodec::new(old);
         let target = Target::for_rewrite(Arc::new(new), checks);
-        let sequence_values = vec![Vec::new(); sources.len()];
+        let sequence_values = vec![VecDeque::new(); sources.len()];
 
         RowCopier {
             gateway,
@@ -265,16 +272,6 @@ impl<'a> RowCopier<'a> {
             job.advance(page.rows.len()).await?;
         }
 
-        for (source, unused_values) in self.sources.iter().zip(&self.sequence_values) {
-            // If the sequence was created together with the new column, no other transaction can have used it. So
-            // rewind the sequence to its first unused value, to avoid a gap.
-            if let (Source::Drawn(sequence), Some(next)) = (source, unused_values.last())
-                && !sequence.published
-            {
-                store::sequence::set_value(client, sequence, *next, false).await?;
-            }
-        }
-
         writer.finish().await.map_err(not_created)?;
         let Some((before, sample)) = statistics.zip(writer.into_sample()) else { return Ok(()) };
         self.gateway.statistics().follow_rewrite(before, &self.target.table, sample).await
@@ -293,6 +290,7 @@ impl<'a> RowCopier<'a> {
             self.register_for_cleanup().await?;
         }
 
+        self.draw_sequence_values(rows.len()).await?;
         for (key, value) in rows {
             let new_row = self.convert_row(key, value).await?;
             if self.keeps_xmin {
@@ -301,6 +299,18 @@ impl<'a> RowCopier<'a> {
             writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
         }
         self.backend.progresses(rows.len(), 0);
+        Ok(())
+    }
+
+    /// Draws the sequence values for the next `row_count` rows. It draws no more, so that the sequence has no gap.
+    async fn draw_sequence_values(&mut self, row_count: usize) -> SqlResult<()> {
+        for (source, values) in self.sources.iter().zip(&mut self.sequence_values) {
+            let Source::Drawn(sequence) = source else { continue };
+            while values.len() < row_count {
+                let draw = store::sequence::draw(self.gateway.client(), sequence, (row_count - values.len()) as u64);
+                values.extend(draw.await?.block.values());
+            }
+        }
         Ok(())
     }
 
@@ -366,8 +376,12 @@ impl<'a> RowCopier<'a> {
 
         // Delete all old versions before inserting any new one, because rows may have swapped unique values.
         for keys in keys.chunks(CATCH_UP_ROWS) {
-            let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
-            let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+            let mut copies = Vec::new();
+            for (key, value) in keys.iter().zip(copied.get_many(keys).await?) {
+                if let Some(value) = value {
+                    copies.push(self.new_key(key, &value)?);
+                }
+            }
 
             let txn = client.begin().await?;
             let mut deletions = Vec::new();
@@ -407,10 +421,9 @@ impl<'a> RowCopier<'a> {
         WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
-    /// Returns a row's key in the rewritten table, given its key in the old table. The new key must be computable from
-    /// the old key's columns alone.
-    fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
-        let row = self.source_codec.decode_key(old_key)?;
+    /// Returns a row's key in the rewritten table, given its key and value in the old table.
+    fn new_key(&self, old_key: &[u8], old_value: &Bytes) -> SqlResult<Bytes> {
+        let row = self.source_codec.decode(old_key, old_value)?;
         let values = self.target.table.key.iter().map(|at| self.compute_value(&self.sources[*at], &row));
         self.target.codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
     }
@@ -419,7 +432,7 @@ impl<'a> RowCopier<'a> {
         match source {
             Source::Column(at) => Ok(row[*at].clone()),
             Source::Mapped(at, map) => map(&row[*at]),
-            Source::Computed(expression) => expression.eval(row, &self.evaluator),
+            Source::Retyped(expression) | Source::Computed(expression) => expression.eval(row, &self.evaluator),
             Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
         }
     }
@@ -432,8 +445,10 @@ impl<'a> RowCopier<'a> {
         let mut new_row = Vec::with_capacity(self.sources.len());
         for (at, source) in self.sources.iter().enumerate() {
             new_row.push(match source {
-                Source::Drawn(sequence) => {
-                    next_sequence_value(self.gateway.client(), sequence, &mut self.sequence_values[at]).await?
+                Source::Drawn(_) => {
+                    let value = self.sequence_values[at].pop_front();
+                    let value = value.ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
+                    cast_integer(value, self.target.table.columns[at].column_type.pg_type)?
                 }
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.compute_value(source, &self.old_row)?,
@@ -454,18 +469,14 @@ async fn commit(txn: &Txn) -> SqlResult<()> {
     })
 }
 
-async fn next_sequence_value(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
-    if drawn.is_empty() {
-        *drawn = store::sequence::draw(client, sequence, DRAWN).await?.block.values().collect();
-        drawn.reverse();
-    }
-
-    let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
-    Ok(match sequence.pg_type {
-        catalog::types::PgType::Int2 => Datum::Int2(value as i16),
-        catalog::types::PgType::Int4 => Datum::Int4(value as i32),
-        _ => Datum::Int8(value),
-    })
+/// Casts a value of a sequence to the integer type of its column. Fails with 22003 if it is out of range.
+fn cast_integer(value: i64, to: PgType) -> SqlResult<Datum> {
+    let datum = match to {
+        PgType::Int2 => value.try_into().map(Datum::Int2),
+        PgType::Int4 => value.try_into().map(Datum::Int4),
+        _ => Ok(Datum::Int8(value)),
+    };
+    datum.map_err(|_| SqlError::out_of_range(to.sql_name()))
 }
 
 /// Rewrites a table with unchanged rows, so that all of its keys are computed anew.

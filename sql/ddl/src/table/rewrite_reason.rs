@@ -1,10 +1,11 @@
 //! Decides which tables an ALTER TABLE rewrites by PostgreSQL's rules, for the event `table_rewrite`. Pure logic,
 //! without I/O.
 
-use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint};
-use catalog::{CatalogSnapshot, Table, binding::Clause, types::ColumnType};
-use pg::{SessionSnapshot, Zone, oid};
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, Hint};
+use catalog::{CatalogSnapshot, Table, binding::Clause, name::quoted, types::ColumnType};
+use pg::{SessionSnapshot, Zone};
 
+use super::type_change::{Effect, TypeChange};
 use crate::type_name;
 
 /// The bits of `pg_event_trigger_table_rewrite_reason()`.
@@ -21,8 +22,6 @@ pub fn of(
     session_snapshot: &SessionSnapshot,
     zone: &Zone,
 ) -> Vec<(u32, i32)> {
-    // Six-month steps from 1970 on meet any daylight saving time.
-    let is_utc = (0..128).all(|step| zone.offset_at(step * 182 * 86_400) == 0);
     let reason = |action: &AlterAction| match action {
         AlterAction::Hint(Hint::Unlogged(unlogged)) if *unlogged == table.is_publishable() => PERSISTENCE,
         AlterAction::AddColumn { column, .. }
@@ -33,7 +32,9 @@ pub fn of(
         }
         AlterAction::AlterColumn(name, _) if table.position(name).is_some_and(|at| table.columns[at].is_virtual) => 0,
         AlterAction::AlterColumn(_, ColumnAction::SetExpression(_)) => DEFAULT_VALUE,
-        AlterAction::AlterColumn(name, change) if converts_values(catalog, table, name.as_str(), change, is_utc) => {
+        AlterAction::AlterColumn(name, change)
+            if converts_values(catalog, table, name, change, session_snapshot, zone) =>
+        {
             COLUMN_TYPE
         }
         _ => 0,
@@ -79,37 +80,18 @@ fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> b
             .is_ok_and(|default| default.is_volatile())
 }
 
-fn converts_values(catalog: &CatalogSnapshot, table: &Table, name: &str, change: &ColumnAction, is_utc: bool) -> bool {
-    let ColumnAction::SetType { type_name: written, using, .. } = change else { return false };
+fn converts_values(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    name: &str,
+    action: &ColumnAction,
+    session_snapshot: &SessionSnapshot,
+    zone: &Zone,
+) -> bool {
+    let ColumnAction::SetType { type_name: written, using, .. } = action else { return false };
     let (Some(at), Ok(to)) = (table.position(name), type_name::resolve(written, catalog)) else { return false };
-    let is_plain = using.as_ref().is_none_or(
-        |using| matches!(&using.form, ExpressionForm::Column(column_name) | ExpressionForm::ColumnCast(column_name) if column_name == name),
-    );
-    !is_plain || !is_binary_compatible(table.columns[at].column_type, to, is_utc)
-}
 
-/// Returns true if every value of the type `from` is a value of the type `to` in PostgreSQL's stored form.
-pub(crate) fn is_binary_compatible(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
-    const MAX_PRECISION: i32 = 6;
-    let (old, old_mod) = pg::types::below_domains(from.pg_type.oid(), from.type_mod);
-    let new = to.pg_type.oid();
-    let new_mod = to.type_mod;
-    let is_coercible = match (old, new) {
-        (oid::VARCHAR | oid::TEXT | oid::XML, oid::VARCHAR | oid::TEXT)
-        | (oid::CIDR, oid::INET)
-        | (oid::BIT, oid::VARBIT) => true,
-        (oid::TIMESTAMP, oid::TIMESTAMPTZ) | (oid::TIMESTAMPTZ, oid::TIMESTAMP) => is_utc,
-        _ => old == new,
-    };
-
-    let is_wider = old == new && old_mod >= 0 && new_mod >= old_mod;
-    let takes_all = match new {
-        _ if new_mod < 0 || (old, old_mod) == (new, new_mod) => true,
-        // The low half of the modifier is the scale, and the high half the precision.
-        oid::NUMERIC => is_wider && (new_mod - old_mod) & 0xffff == 0,
-        oid::VARCHAR | oid::VARBIT => is_wider,
-        oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => is_wider || new_mod == MAX_PRECISION,
-        _ => false,
-    };
-    from == to || (is_coercible && takes_all)
+    let text = using.as_ref().map_or_else(|| quoted(name), |using| using.text.clone());
+    let change = TypeChange { table, at, to, text: &text, zone };
+    !matches!(change.effect(catalog, session_snapshot), Ok(Effect::Relabels))
 }

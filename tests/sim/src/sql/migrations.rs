@@ -84,8 +84,7 @@ impl Connection {
     }
 
     /// Runs several queries in one REPEATABLE READ transaction, and returns the rows of each. Callers that read the
-    /// table `ledger` must lock it first: a table that is rewritten after the snapshot was taken appears empty
-    /// (PostgreSQL manual, 13.6).
+    /// table `ledger` must lock it first: a table that is rewritten after the snapshot was taken may be unreadable.
     async fn read_in_snapshot<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {

@@ -135,6 +135,13 @@ impl Comparison {
             return Verdict::Unspecified(reason, begin);
         }
 
+        if let Some(rewrite) = self.rewrite_after_snapshot(step, outcomes) {
+            return Verdict::Unspecified(
+                "a rewritten table, which PostgreSQL shows an older snapshot as empty",
+                rewrite,
+            );
+        }
+
         let symptom = match outcomes {
             [SUCCESS, SUCCESS] if self.flaredb.steps[step].session == INSPECTOR => Symptom::Contents,
             [SUCCESS, SUCCESS] => Symptom::Rows,
@@ -258,6 +265,20 @@ impl Comparison {
             _ => block_of(steps, other).is_none(),
         });
         (level == Isolation::Serializable && outcomes.contains(&"40001") && has_commit).then_some(begin)
+    }
+
+    /// Detects a 40001 of FlareDB for a table that another session has rewritten since the transaction's snapshot.
+    /// Returns the position of that rewrite.
+    fn rewrite_after_snapshot(&self, step: usize, outcomes: [&str; 2]) -> Option<usize> {
+        let steps = &self.flaredb.steps;
+        let (begin, level) = block_of(steps, step)?;
+        if outcomes[1] != "40001" || level == Isolation::ReadCommitted {
+            return None;
+        }
+
+        let may_commit_later = |at: usize| at > begin || block_of(steps, at).is_some();
+        let mut others = (0..step).filter(|at| steps[*at].session != steps[step].session && may_commit_later(*at));
+        others.rfind(|at| steps[*at].tree.effects().contains(&&Effect::Rewrites))
     }
 
     /// Formats the program as a script. SQL comments in it show lock waits, errors, and the answers that differ.

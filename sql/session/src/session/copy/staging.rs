@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use catalog::{
     Table,
+    annotation::{AnnotationKind, WHOLE},
     error::{SqlResult, SqlState},
     garbage,
     store::{self, decoding_notes::Definitions},
@@ -127,6 +128,9 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
+            if staged.staging_copy.origin() == table.origin() {
+                pending.copied.push(table.storage_id);
+            }
 
             let txn = access.kv_txn_for_locks().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
@@ -163,6 +167,11 @@ async fn allocate_staged_table(gateway: &Arc<Gateway>, table: &Table) -> SqlResu
     // The copy is the next version of the table's descriptor, with a storage id of its own.
     let mut staging_copy = foreign_key::next(table);
     staging_copy.reset_storage(gateway.new_ids(1).await?);
+    if table.origin() != table.storage_id {
+        // The empty table comes from a rewrite, and older snapshots may have rows in the storage before that.
+        staging_copy.annotate(AnnotationKind::Origin, WHOLE, Some(table.origin().to_string()));
+    }
+
     // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
     gateway.note_garbage(garbage::Garbage::Storage(staging_copy.storage_id)).await?;
     // Column statistics are stored by storage id, so carry them over.

@@ -84,6 +84,11 @@ impl TransactionAccess<'_> {
             ));
         }
 
+        // A node that has started since does not know which tables and indexes are newer than the snapshot.
+        if !self.snapshot().same_since(&[], ts) {
+            return Err(SqlError::serialization("This node has started after the snapshot was exported."));
+        }
+
         // The snapshot is fixed now, so the first read must not take another one.
         self.attach_kv_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
         if exporter.exported_snapshot == ts.0 {

@@ -1,0 +1,30 @@
+-- ADD COLUMN casts each value to the column's type, and takes no more values from a sequence than it needs.
+CREATE TABLE t (id int);
+INSERT INTO t VALUES (1);
+CREATE SEQUENCE large START 3000000000;
+ALTER TABLE t ADD n int DEFAULT nextval('large');
+ALTER TABLE t ADD n smallint DEFAULT nextval('large') + 0;
+ALTER TABLE t ADD n numeric(5) DEFAULT nextval('large');
+ALTER TABLE t ADD n varchar(5) DEFAULT nextval('large');
+ALTER TABLE t ADD n int DEFAULT 3000000000;
+ALTER TABLE t ADD n smallint GENERATED ALWAYS AS (id * 100000) STORED;
+ALTER TABLE t ADD n bigint DEFAULT nextval('large') CHECK (n < 0);
+TABLE t;
+SELECT nextval('large');
+
+CREATE SEQUENCE small AS smallint;
+ALTER TABLE t ADD n bigint DEFAULT nextval('small') UNIQUE, ADD s serial;
+INSERT INTO t VALUES (2);
+SET enable_seqscan = off;
+SELECT * FROM t WHERE n IN (1, 2) ORDER BY n;
+RESET enable_seqscan;
+
+-- Partitions and several pages of rows share the sequence without a gap.
+CREATE TABLE p (id int) PARTITION BY HASH (id);
+CREATE TABLE p0 PARTITION OF p FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE p1 PARTITION OF p FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+INSERT INTO p SELECT generate_series(1, 2500);
+CREATE SEQUENCE exact MAXVALUE 2501;
+ALTER TABLE p ADD n int DEFAULT nextval('exact');
+SELECT count(DISTINCT n), max(n), nextval('exact') FROM p;
+ALTER TABLE p ADD m int DEFAULT nextval('exact');
