@@ -20,6 +20,7 @@ use pg::{
 use crate::{
     CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
     annotation::{self, AnnotationKind, WHOLE},
+    descriptor::ExpressionIndex,
     error::{SqlError, SqlResult},
     name::quoted,
 };
@@ -75,14 +76,39 @@ struct Binder<'a> {
 }
 
 impl Binder<'_> {
-    /// Returns the expressions of a text, and the operator classes that it names.
-    fn analyze(&self, clause: Clause<'_>, text: &str) -> pg::Result<(Vec<Expr>, Vec<u32>)> {
+    /// Runs `work` with an analyser for a text.
+    fn with_analyzer<T>(&self, text: &str, work: impl FnOnce(&mut Analyzer<'_>) -> T) -> T {
         let session = self.session.clone().with_markers(text);
         // Only a stored text is analysed without a user and a search path.
         let is_bound = self.session.user.authority.is_none()
             && self.session.schemas.iter().all(|schema| schema.starts_with("pg_"));
-        let mut analyzer = Analyzer::new(&self.catalog, &session).with_bound_text(is_bound);
+        work(&mut Analyzer::new(&self.catalog, &session).with_bound_text(is_bound))
+    }
 
+    /// Returns the expressions of a text, and the operator classes that it names.
+    fn analyze(&self, clause: Clause<'_>, text: &str) -> pg::Result<(Vec<Expr>, Vec<u32>)> {
+        self.with_analyzer(text, |analyzer| self.analyze_with(analyzer, clause, text))
+    }
+
+    /// Returns the oids that the analysis of a stored text looks up or depends on, as far as it succeeds.
+    fn oids_named_by(&self, kind: TextKind, text: &str) -> Vec<u32> {
+        self.with_analyzer(text, |analyzer| {
+            let (exprs, mut oids) = self.analyze_with(analyzer, Clause::of_kind(kind), text).unwrap_or_default();
+            oids.extend(analyzer.take_lookups().found().map(|(_, oid)| oid));
+            for expr in &exprs {
+                let addresses = analyzer::references::of_expression(&*self.catalog, expr, None);
+                oids.extend(addresses.into_iter().map(|address| address.oid));
+            }
+            oids
+        })
+    }
+
+    fn analyze_with(
+        &self,
+        analyzer: &mut Analyzer<'_>,
+        clause: Clause<'_>,
+        text: &str,
+    ) -> pg::Result<(Vec<Expr>, Vec<u32>)> {
         if clause.kind == TextKind::PartitionKey {
             let key = analyzer.partition_key(&self.table, &*parse_partition_key(text)?, false)?;
             return Ok(key.parts.iter().map(|part| (KeyPart::collated(part), part.class)).unzip());
@@ -312,6 +338,58 @@ impl CatalogSnapshot {
         Ok(all.into_iter().collect())
     }
 
+    /// Analyses the texts of `table`, which need not be in the catalog, and returns the ids of the sequences, objects
+    /// and other tables that they name. An index also names the default operator class of a key.
+    pub fn ids_named_by(&self, table: &TableDescriptor) -> SqlResult<BTreeSet<u32>> {
+        let mut copy = table.clone();
+        let mut texts = copy.texts_mut();
+        // The keys and the predicate of an index are also texts of their own.
+        texts.retain(|(kind, _)| *kind != TextKind::Index);
+        if texts.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+
+        let session = SessionSnapshot::without_path();
+        let binder = self.binder(table, &session)?;
+        let mut oids = Vec::new();
+        let mut ids = BTreeSet::new();
+        for (kind, text) in texts {
+            oids.extend(binder.oids_named_by(kind, text));
+            ids.extend(pg::aliases::ids(text));
+        }
+
+        for index in &table.expression_indexes {
+            for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
+                let type_oid = key.column_type.pg_type.oid();
+                let class = self.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref());
+                oids.extend(class.ok().and_then(|key_class| self.oid_of_class(key_class.class)));
+            }
+        }
+
+        ids.extend(oids.into_iter().filter_map(|oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid))));
+        ids.remove(&table.id);
+        Ok(ids)
+    }
+
+    /// Writes the present schemas of an index's operator classes into its definition.
+    fn requalify_classes(&self, index: &mut ExpressionIndex) -> SqlResult<()> {
+        let mut create = CreateIndex::parse(&index.definition)?;
+        let mut is_moved = false;
+        for (key, stored_key) in create.keys.iter_mut().zip(&index.keys) {
+            let Some(class) = key.class.as_mut().filter(|class| class.schema.is_some()) else { continue };
+            let type_oid = stored_key.column_type.pg_type.oid();
+            let Ok(key_class) = self.class_of_stored_key(index.method(), type_oid, Some(class)) else { continue };
+            let name = key_class.stored_name();
+            is_moved |= name.schema != class.schema;
+            *class = name;
+        }
+
+        if is_moved {
+            index.definition = create.definition(create.name.as_deref().unwrap_or_default(), &create.table);
+        }
+        Ok(())
+    }
+
     /// Returns a stored expression over `table`, which is in this catalog, written in the names of the catalog `new`.
     pub fn rebound_expression(&self, table: &TableDescriptor, text: &str, new: &CatalogSnapshot) -> SqlResult<String> {
         let session = SessionSnapshot::without_path();
@@ -343,6 +421,9 @@ impl CatalogSnapshot {
             }
         }
 
+        for index in &mut table.expression_indexes {
+            new.requalify_classes(index)?;
+        }
         if let Some(partition) = table.family.partition.as_mut() {
             partition.bound = self.write_bound(id, new, &SessionSnapshot::default())?.unwrap_or_default();
         }

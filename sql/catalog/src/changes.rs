@@ -11,6 +11,7 @@ use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
+    dependency::references::References,
     error::{SqlError, SqlResult, SqlState},
     role::protection::{Protection, ProtectionChange, ProtectionKey},
     snapshot::Record,
@@ -65,10 +66,8 @@ pub struct ChangeBase {
     /// The committed descriptors from which those in `put` were derived, by id. They are the base of a three-way merge.
     /// A table that is not listed is not merged.
     pub tables: BTreeMap<u32, Table>,
-    /// The ids of the schemas and other objects that new descriptors refer to. They must still exist at the commit.
-    pub required_objects: BTreeSet<u32>,
-    /// The ids of what depended on the dropped objects when they were dropped. A later dependent makes the commit fail.
-    pub dependents: BTreeSet<u32>,
+    /// What the new definitions name, and what depended on the changed and dropped objects.
+    pub references: References,
     /// The oids of the roles that new owners, ACLs and policies name. They must still exist at the commit.
     pub required_roles: BTreeSet<u32>,
     /// The records that named a role when it was dropped. A later record that names it makes the commit fail.
@@ -76,18 +75,6 @@ pub struct ChangeBase {
 }
 
 impl ChangeBase {
-    /// Records that a new descriptor lies in `schema` and refers to `objects`, as far as `catalog` has them.
-    pub fn require(&mut self, catalog: &CatalogSnapshot, schema: &str, objects: &[u32]) {
-        let objects = objects.iter().filter_map(|id| catalog.object(*id)).chain(catalog.schema(schema));
-        self.required_objects.extend(objects.map(|object| object.id));
-    }
-
-    /// Records that the transaction drops `object` from `catalog`.
-    pub fn record_drop(&mut self, catalog: &CatalogSnapshot, object: &Object) {
-        self.required_objects.remove(&object.id);
-        self.dependents.extend(dependents_of(catalog, object));
-    }
-
     /// Records the roles of `catalog` that a new record of an owner, ACLs and policies names.
     pub fn require_roles(&mut self, catalog: &CatalogSnapshot, record: &Protection) {
         let oids = catalog.roles().all.iter().map(|role| role.oid);
@@ -107,12 +94,6 @@ impl ChangeBase {
 fn dropped_roles(before: &Roles, after: &Roles) -> Vec<u32> {
     let remaining = BTreeSet::from_iter(after.all.iter().map(|role| role.oid));
     before.all.iter().map(|role| role.oid).filter(|oid| !remaining.contains(oid)).collect()
-}
-
-/// Returns the ids of the objects that refer to `object`, and for a schema those of its members.
-fn dependents_of(catalog: &CatalogSnapshot, object: &Object) -> Vec<u32> {
-    let members = if object.kind == ObjectKind::Schema { catalog.members_of(&object.schema) } else { Vec::new() };
-    catalog.users_of(object.id).map(|user| user.id).chain(members).collect()
 }
 
 fn concurrent_change_error(description: &str) -> SqlError {
@@ -193,57 +174,28 @@ impl CatalogChanges {
         }
 
         let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
-        let needs_its_parts = |object: &Object| is_view(object) || !object.kind.has_sql_definition();
         for object in &self.put_objects {
             let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
             if is_hidden || merged.namesakes(object).any(|id| !self.namesakes.contains(&id)) {
                 return Err(concurrent_change_error(&format!("an object named \"{}\"", object.name)));
             }
-            if needs_its_parts(object) && !object.tables.iter().chain(&object.objects).all(|id| merged.has(*id)) {
-                return Err(concurrent_change_error(&format!("what \"{}\" is made of", object.name)));
-            }
         }
 
-        self.check_row_types(newest, &merged)?;
-        self.check_dependencies(newest, &merged)?;
-        self.check_role_dependencies(newest, &merged)?;
-
-        let has_lost_type = |table: &&Table| {
-            let mut types =
-                table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
-            types.any(|id| !merged.has(id)) || table.collation_ids().any(|id| !merged.has(id))
-        };
-        let others = merged.tables().take(if self.dropped_objects.is_empty() { 0 } else { usize::MAX });
-        if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {
-            return Err(concurrent_change_error(&format!("what \"{}\" is made of", table.name)));
-        }
-
-        match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| needs_its_parts(user)) {
-            Some(view) if is_view(view) => Err(concurrent_change_error(&format!("the view \"{}\"", view.name))),
-            Some(_) => Err(concurrent_change_error("a publication or an event trigger")),
-            None => Ok(()),
-        }
+        self.check_references(newest)?;
+        self.check_role_dependencies(newest, &merged)
     }
 
-    /// Fails with 40001 if another transaction has dropped an object that these changes refer to, or has made something
-    /// depend on one that they drop. `merged` is `newest` with the changes.
-    fn check_dependencies(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
-        if !self.base.required_objects.iter().all(|id| merged.has(*id)) {
-            return Err(concurrent_change_error("a schema, type or function that this one uses"));
-        }
+    /// Fails with 40001 if another transaction has changed or dropped what a new definition names, or has made a
+    /// definition on what these changes alter or drop.
+    fn check_references(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
+        let mut written = BTreeSet::from_iter(self.put.iter().map(|table| table.id));
+        written.extend(self.put_sequences.iter().map(|sequence| sequence.id));
+        written.extend(self.put_objects.iter().map(|object| object.id));
 
-        let is_known = |id: u32| {
-            self.base.dependents.contains(&id)
-                || self.put.iter().any(|table| table.id == id)
-                || self.put_sequences.iter().any(|sequence| sequence.id == id)
-                || self.put_objects.iter().any(|object| object.id == id)
-        };
-        for object in self.dropped_objects.iter().filter_map(|id| newest.object(*id)) {
-            if !dependents_of(merged, object).into_iter().all(is_known) {
-                return Err(concurrent_change_error(&format!("what depends on \"{}\"", object.name)));
-            }
+        match self.base.references.conflict(newest, &written, &self.dropped_ids().collect()) {
+            Some(description) => Err(concurrent_change_error(&description)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Fails with 40001 if an owner, an ACL or a policy would name a role that these changes or concurrent ones drop.
@@ -258,28 +210,6 @@ impl CatalogChanges {
             }
         }
         Ok(())
-    }
-
-    /// Fails with 40001 if these changes drop a table or alter its columns, while another transaction has made a column
-    /// of its row type. `merged` is `newest` with the changes.
-    fn check_row_types(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
-        let columns = |catalog: &CatalogSnapshot, id: u32| {
-            catalog
-                .by_id(id)
-                .map(|table| Vec::from_iter(table.visible().map(|(_, column)| (column.id, column.column_type))))
-        };
-        let changed = self.put.iter().chain(&self.dropped).map(|table| table.id);
-        let reshaped = BTreeSet::from_iter(
-            changed.filter(|id| columns(newest, *id).is_some_and(|old| columns(merged, *id) != Some(old))),
-        );
-
-        let is_stale = |user: &&Table| {
-            let mut types = user.columns.iter().map(|column| column.column_type.pg_type.oid());
-            types.any(|oid| !newest.parts_of_type(oid).is_disjoint(&reshaped))
-                && self.put.iter().all(|candidate| candidate.id != user.id)
-        };
-        let user = if reshaped.is_empty() { None } else { merged.tables().find(is_stale) };
-        user.map_or(Ok(()), |user| Err(concurrent_change_error(&format!("the table \"{}\"", user.name))))
     }
 
     fn check_versions(&self, newest: &CatalogSnapshot) -> SqlResult<()> {

@@ -16,7 +16,7 @@ use crate::{
     Address, CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
     error::{SqlError, SqlResult, SqlState},
-    name::{PUBLIC_SCHEMA, quoted},
+    name::quoted,
     oids,
     role::protection::Policy,
 };
@@ -97,7 +97,7 @@ impl ObjectDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Resolves an address. Returns `None` for an unknown address, and for built-in objects except the schema `public`.
+    /// Resolves an address. Returns `None` for an unknown address, and for built-in objects except the initial schema.
     pub fn entity(&self, address: Address) -> Option<Entity<'_>> {
         let Address { class, oid, column } = address;
         if let Some(object) = object_of(oid).or(table_of(oid)).and_then(|id| self.object(id)) {
@@ -107,7 +107,7 @@ impl CatalogSnapshot {
         let position = |table: &Table, id: u32| table.columns.iter().position(|column| column.id == id);
         let has_oid = |(candidate, _): &(u32, &String)| *candidate == oid;
         match (class, self.table_with(oid)) {
-            (PG_NAMESPACE, _) if oid == oids::PUBLIC_NAMESPACE => Some(Entity::Schema(PUBLIC_SCHEMA)),
+            (PG_NAMESPACE, _) if oid == oids::PUBLIC_NAMESPACE => self.initial_schema().map(Entity::Schema),
             (PG_ATTRDEF, _) => {
                 let (table, id) = oids::column_of_default(self, oid)?;
                 Some(Entity::Default(table, position(table, id)?))
@@ -174,9 +174,12 @@ impl CatalogSnapshot {
         Ok(match self.object(id).map(|object| object.kind) {
             None => vec![Address::relation(oids::of(id))],
             Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
+            Some(ObjectKind::Schema) if self.initial_schema_record().is_some_and(|record| record.id == id) => {
+                vec![Address::new(PG_NAMESPACE, oids::PUBLIC_NAMESPACE)]
+            }
             Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, oids::view(id))],
             Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, oids::view(id))],
-            Some(kind) => main_addresses(kind, &*self.definition_of(id)?),
+            Some(kind) => main_addresses(kind, &*self.definition_or_outline(id)?),
         })
     }
 
@@ -201,7 +204,7 @@ impl CatalogSnapshot {
             Entity::Index(table, name) => Some(Securable::index(table, name)),
             Entity::Sequence(sequence) => Some(Securable::sequence(sequence)),
             Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
-                let definition = self.definition_of(object.id)?;
+                let definition = self.definition_or_outline(object.id)?;
                 let of_trigger = definition.first::<pg::catalog::Trigger>().map(|trigger| trigger.relation);
                 let relation = of_trigger.or(definition.first::<pg::catalog::Rule>().map(|rule| rule.relation));
                 relation.and_then(|oid| self.securable(oid))

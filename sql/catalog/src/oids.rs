@@ -182,11 +182,10 @@ pub fn access_method(name: &str) -> u32 {
     builtin.or_else(|| pg::extensions::access_method(name)).unwrap_or(BTREE)
 }
 
-/// Returns the oid of a schema that every database has. Fails with 3F000 for any other name.
+/// Returns the oid of a system schema. Fails with 3F000 for any other name.
 pub fn namespace(name: &str) -> SqlResult<u32> {
     match name {
         "pg_catalog" => Ok(PG_CATALOG_NAMESPACE),
-        PUBLIC_SCHEMA => Ok(PUBLIC_NAMESPACE),
         "information_schema" => Ok(INFORMATION_NAMESPACE),
         "pg_toast" => Ok(TOAST_NAMESPACE),
         crate::cluster::FLAREDB => Ok(pg::oids::FLAREDB),
@@ -196,8 +195,15 @@ pub fn namespace(name: &str) -> SqlResult<u32> {
 
 /// Returns the oid of a built-in, user-defined or temporary schema.
 pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
-    let user_schema = || snapshot.schema(name).map(|schema| view(schema.id));
-    namespace(name).ok().or_else(user_schema).unwrap_or_else(|| temporary(name))
+    if snapshot.initial_schema() == Some(name) {
+        return PUBLIC_NAMESPACE;
+    }
+    if let Some(schema) = snapshot.schema(name) {
+        return view(schema.id);
+    }
+
+    // A table that is made only to analyse an expression says `public`, whether there is such a schema or not.
+    if name == PUBLIC_SCHEMA { PUBLIC_NAMESPACE } else { namespace(name).unwrap_or_else(|_| temporary(name)) }
 }
 
 /// The oid of a session's schema for temporary relations.
@@ -219,11 +225,10 @@ pub fn temporary_schemas(snapshot: &CatalogSnapshot) -> BTreeSet<&str> {
     all.filter(|schema| schema.starts_with(TEMPORARY)).collect()
 }
 
-/// Returns the name of the built-in schema with this oid.
+/// Returns the name of the system schema with this oid.
 pub fn namespace_name(oid: u32) -> Option<&'static str> {
     match oid {
         PG_CATALOG_NAMESPACE => Some("pg_catalog"),
-        PUBLIC_NAMESPACE => Some(PUBLIC_SCHEMA),
         INFORMATION_NAMESPACE => Some("information_schema"),
         TOAST_NAMESPACE => Some("pg_toast"),
         pg::oids::FLAREDB => Some(crate::cluster::FLAREDB),

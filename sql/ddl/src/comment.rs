@@ -1,4 +1,4 @@
-//! COMMENT ON for tables (with their columns, indexes and constraints), sequences and the schema `public`.
+//! COMMENT ON for tables (with their columns, indexes and constraints), sequences and the initial schema.
 //!
 //! Each such comment is a catalog object of the kind `Note`. It identifies its subject by oids, so renaming does not
 //! affect it. Comments on other objects are stored with the SQL statements that define those objects.
@@ -9,7 +9,6 @@ use analyzer::ddl::comment::CommentTarget;
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Class, Securable},
-    descriptor::PUBLIC_SCHEMA,
     error::{SqlError, SqlResult, SqlState},
     oids,
 };
@@ -23,7 +22,7 @@ use super::PendingDdl;
 /// Returns `None` for targets that keep the comment in their own stored definition, such as a user-created schema.
 pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
-        CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {
+        CommentTarget::Schema(name) if catalog.initial_schema() == Some(name.as_str()) => {
             let subject = Address { class: PG_NAMESPACE, oid: oids::PUBLIC_NAMESPACE, column: 0 };
             return Ok(Some((subject, catalog.securable_schema(name)?)));
         }

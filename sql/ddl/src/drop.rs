@@ -8,10 +8,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use analyzer::ddl::DropOfNothing;
 use catalog::{
-    Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
+    Address, CatalogSnapshot, Entity, Object, Table,
     access::{Class, Securable, denied},
     dependency::DropClosure,
-    descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
     oids,
     role::protection::Protection,
@@ -19,8 +18,8 @@ use catalog::{
 use gateway::Gateway;
 use pg::{
     ObjectKind, TableName,
-    ast::Node,
-    catalog::{PG_CONSTRAINT, PG_OPERATOR},
+    ast::{Node, ObjectType},
+    catalog::{Catalog, PG_CONSTRAINT, PG_OPERATOR},
     oids::object_of,
 };
 use system::object_address;
@@ -88,7 +87,7 @@ impl Request {
                 database: catalog.own_database().name,
                 ..pg::SessionSnapshot::default()
             };
-            let resolved = analyzer::define::dropped(&catalog.shared(), &session_snapshot, drop);
+            let resolved = analyzer::define::dropped(&droppable(catalog, drop.removeType), &session_snapshot, drop);
             let (targets, skipped) = resolved.map_err(|error| SqlError::located(error, sql))?;
             request.named = targets;
             request.skipped = skipped.into_iter().map(object::notice).collect();
@@ -115,6 +114,21 @@ impl Request {
         }
         Ok(())
     }
+}
+
+/// Returns the catalog in which the DROP of this kind of object resolves its names. Unlike any other statement, it also
+/// finds the types whose definitions cannot be read.
+fn droppable(catalog: &CatalogSnapshot, kind: ObjectType) -> Arc<dyn Catalog> {
+    if !matches!(kind, ObjectType::OBJECT_TYPE | ObjectType::OBJECT_DOMAIN) {
+        return catalog.shared();
+    }
+
+    let unreadable = catalog.of_kind(ObjectKind::Type).filter(|object| catalog.definition_of(object.id).is_err());
+    let outlines = Vec::from_iter(unreadable.filter_map(|object| catalog.definition_or_outline(object.id).ok()));
+    if outlines.is_empty() {
+        return catalog.shared();
+    }
+    object::overlay(&catalog.shared(), outlines.iter().map(Arc::as_ref))
 }
 
 /// Returns true for the error that an object or its schema does not exist.
@@ -336,10 +350,7 @@ async fn remove(
             }
         }
         Entity::Sequence(sequence) => pending.drop_sequence(sequence),
-        Entity::Schema(PUBLIC_SCHEMA) => {
-            pending.put_object(Arc::new(ObjectDescriptor::gone_public(gateway.new_ids(1).await?)))
-        }
-        Entity::Schema(name) => catalog.schema(name).into_iter().for_each(|schema| pending.drop_object(schema.id)),
+        Entity::Schema(name) => object::schema::remove(gateway, pending, name).await?,
         Entity::Object(object) => pending.drop_object(object.id),
         Entity::RowType(_) => {}
     }

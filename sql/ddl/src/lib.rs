@@ -10,6 +10,8 @@
 //! As in PostgreSQL, a statement first locks the tables that it changes (`locks`, [`gateway::table_locks`]). It waits for
 //! the transactions that use them, and later ones wait until the change is published or rolled back.
 //!
+//! A new definition also locks the relations that it names. Other objects are compared at the commit (`references`).
+//!
 //! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a new storage id, which is
 //! the prefix of its keys. Its rows are stored under that id at once, and become visible with the new descriptor.
 //!
@@ -31,6 +33,7 @@ pub mod integrity;
 pub mod locks;
 pub mod object;
 pub mod partition;
+pub mod references;
 pub mod replication;
 pub mod savepoint;
 mod scan_job;
@@ -139,7 +142,9 @@ impl PendingDdl {
         }
 
         self.record_base_descriptor(table.id);
-        self.changes.base.require(&self.catalog, &table.schema, &[]);
+        if self.catalog.by_id(table.id).is_none_or(|old| old.schema != table.schema) {
+            self.require_schema(&table.schema);
+        }
 
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);
@@ -203,7 +208,8 @@ impl PendingDdl {
     /// Adds a new sequence.
     pub fn create_sequence(&mut self, sequence: Sequence) {
         self.created_sequences.push(sequence.id);
-        self.changes.base.require(&self.catalog, &sequence.schema, &[]);
+        self.require_schema(&sequence.schema);
+        self.require(sequence.owner.map(|owner| owner.table));
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
         self.changes.put_sequences.push(sequence);
     }
@@ -212,7 +218,8 @@ impl PendingDdl {
         if old.value_id != new.value_id {
             self.changes.ended_values.push(old.value_id);
         }
-        self.changes.base.require(&self.catalog, &new.schema, &[]);
+        self.require_schema(&new.schema);
+        self.require(new.owner.filter(|_| new.owner != old.owner).map(|owner| owner.table));
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&new));
         self.changes.put_sequences.retain(|sequence| sequence.id != new.id);
         self.changes.put_sequences.push(new);
@@ -241,7 +248,7 @@ impl PendingDdl {
             }
 
             self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
-            self.changes.base.require(&self.catalog, &object.schema, &object.objects);
+            self.require_new_references(&object);
             self.changes.put_objects.retain(|candidate| candidate.id != object.id);
             self.changes.put_objects.push(Arc::clone(&object));
             Arc::make_mut(&mut self.catalog).put_object(object);
@@ -250,8 +257,10 @@ impl PendingDdl {
     }
     /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
     pub fn drop_object(&mut self, id: u32) {
-        let Some(dropped) = Arc::make_mut(&mut self.catalog).remove_object(id) else { return };
-        self.changes.base.record_drop(&self.catalog, &dropped);
+        if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
+            return;
+        }
+
         self.changes.put_objects.retain(|object| object.id != id);
         if !self.created_objects.contains(&id) {
             self.changes.dropped_objects.push(id);

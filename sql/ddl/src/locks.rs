@@ -6,10 +6,10 @@ use analyzer::ddl::{
     AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint, TableTarget,
 };
 use catalog::{
-    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, dependency::DropClosure,
-    descriptor::TEMPORARY, name::RelationName, role::acl, table_locks::Mode,
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, dependency::DropClosure, descriptor::TEMPORARY,
+    name::RelationName, role::acl, table_locks::Mode,
 };
-use pg::ObjectKind;
+use pg::{ObjectKind, ParsedStatement, SessionSnapshot, ast::Node, catalog::with_current};
 
 use super::{drop::Request, partition};
 use crate::table::{alter, alter_table};
@@ -84,26 +84,42 @@ pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
     locks.locks
 }
 
-/// Returns the table locks for DDL on a type, a view or a trigger. The lock of CREATE TRIGGER blocks writers.
-pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+/// Returns the table locks for DDL on a type, view, rule, trigger, statistics object or function: one on the relation
+/// that it changes, and one on each relation that it names.
+pub fn of_definition(sql: &str, catalog: &CatalogSnapshot, session: &SessionSnapshot) -> Vec<(u32, Mode)> {
     if let Some(alter) = crate::object::stored_type::AlterStoredType::of(sql) {
         return alter.locks(catalog);
     }
 
     let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
-    if let Some(view) = parsed.altered_relation().and_then(|(schema, name)| catalog.view(schema.as_deref(), &name)) {
-        let is_owner = Securable::object(view).is_some_and(|securable| catalog.check_owner(&securable).is_ok());
-        return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
-    }
+    let shared = catalog.shared();
+    let relations = with_current(&shared, || analyzer::define::relations_named(&shared, session, &parsed));
 
-    let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
-    // Take no lock for a user without the privilege; the statement reports the error later.
-    let is_allowed = |table: &&Table| {
-        let object = Securable::table(table);
-        catalog.check_owner(&object).or_else(|_| catalog.check(&object, acl::TRIGGER)).is_ok()
+    let mut locks = LockCollector { catalog, locks: Vec::new() };
+    locks.lock_for_definition(&parsed, &relations);
+    locks.locks.extend(of_references(catalog, relations.into_iter().filter_map(id_of_relation)));
+    locks.locks
+}
+
+/// Returns the locks of a definition that names the things with these ids: ACCESS SHARE on each table, view and
+/// sequence among them.
+pub fn of_references(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<(u32, Mode)> {
+    let is_relation = |id: &u32| match catalog.object(*id) {
+        Some(object) => object.kind == ObjectKind::View,
+        None => catalog.has(*id),
     };
-    let members = table.filter(is_allowed).into_iter().flat_map(|table| catalog.with_partitions(table.id));
-    members.map(|member| (member.id, Mode::ShareRowExclusive)).collect()
+    ids.into_iter().filter(is_relation).map(|id| (id, Mode::AccessShare)).collect()
+}
+
+/// Returns the locks on the relations that the LIKE clauses of CREATE TABLE copy.
+pub fn of_likes(create: &CreateTable, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let sources = create.likes.iter().filter_map(|like| catalog.securable_relation(&like.table.pair()).ok());
+    of_references(catalog, sources.filter_map(|source| id_of_relation(source.oid)))
+}
+
+/// Returns the id of the user-defined relation with this oid.
+fn id_of_relation(oid: u32) -> Option<u32> {
+    pg::oids::object_of(oid).or(pg::oids::id_of(oid))
 }
 
 struct LockCollector<'a> {
@@ -164,6 +180,34 @@ impl<'a> LockCollector<'a> {
 
     fn lock_with_descendants(&mut self, table: u32, mode: Mode) {
         self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
+    /// Locks the relation that a statement about a view, rule, trigger or statistics object changes. `relations` has
+    /// the oids of those that it names.
+    fn lock_for_definition(&mut self, parsed: &ParsedStatement, relations: &[u32]) {
+        let catalog = self.catalog;
+        let name = parsed.triggered_table().or_else(|| parsed.altered_relation());
+        let by_name = name.and_then(|name| catalog.securable_relation(&name).ok());
+        let (relation, mode) = match parsed.node() {
+            Node::CreateTrigStmt(_) => (by_name, Mode::ShareRowExclusive),
+            Node::CreateStatsStmt(_) => {
+                (relations.first().and_then(|oid| catalog.securable(*oid)), Mode::ShareUpdateExclusive)
+            }
+            _ => (by_name, Mode::AccessExclusive),
+        };
+        let Some(relation) = relation else { return };
+
+        // Take no lock for a user without the privilege; the statement reports the error later.
+        let may_add_trigger = mode == Mode::ShareRowExclusive && catalog.check(&relation, acl::TRIGGER).is_ok();
+        if !may_add_trigger && catalog.check_owner(&relation).is_err() {
+            return;
+        }
+
+        let Some(id) = id_of_relation(relation.oid) else { return };
+        self.add(id, mode);
+        if mode == Mode::ShareRowExclusive {
+            self.lock_with_partitions(id, mode);
+        }
     }
 
     fn lock_for_create_table(&mut self, create: &CreateTable) {

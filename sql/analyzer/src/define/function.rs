@@ -568,7 +568,11 @@ fn validate(definer: &mut Definer<'_>, definition: &Definition, function: &Funct
                 let temporary = definer.temporary_namespace().map(|oid| definer.schema_name(oid));
                 session.schemas = settings::split_search_path(path).into_iter().map(named).chain(temporary).collect();
             }
-            Analyzer::new(&catalog, &session).validate_sql_function(function, definer.parsed.source().0)
+
+            let mut analyzer = Analyzer::new(&catalog, &session);
+            let result = analyzer.validate_sql_function(function, definer.parsed.source().0);
+            definer.analyzer.lookups.borrow_mut().extend(analyzer.take_lookups());
+            result
         }
         _ => Ok(()),
     }

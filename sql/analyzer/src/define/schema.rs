@@ -3,7 +3,7 @@
 use pg::{
     Error, ObjectKind, Result, SqlState,
     ast::{CreateSchemaStmt, Node},
-    catalog::{Definition, Schema},
+    catalog::{Catalog, Definition, Schema},
 };
 
 use super::{
@@ -22,6 +22,14 @@ fn check_not_reserved(name: &str) -> Result<()> {
 
 fn duplicate_schema(name: &str) -> Error {
     Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
+}
+
+/// Fails with 42P06 or 42939 if a schema cannot be renamed to `name`.
+pub fn check_new_schema_name(catalog: &dyn Catalog, name: &str) -> Result<()> {
+    if catalog.schema_named(name).is_some() && !pg::aliases::is_alias_schema(name) {
+        return Err(duplicate_schema(name));
+    }
+    check_not_reserved(name)
 }
 
 pub(super) fn create(definer: &mut Definer<'_>, create: &CreateSchemaStmt) -> Result<Definition> {
@@ -45,10 +53,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 
     let schema = require_row(definition.all_mut::<Schema>().next())?;
     let (_, name) = definer.moved(node, 0, &schema.name)?;
-    if definer.catalog().schema_named(&name).is_some_and(|_| !pg::aliases::is_alias_schema(&name)) {
-        return Err(duplicate_schema(&name));
-    }
-    check_not_reserved(&name)?;
+    check_new_schema_name(&**definer.catalog(), &name)?;
     schema.name = name;
     Ok(())
 }

@@ -128,14 +128,9 @@ impl Securable {
     /// Describes a stored object, such as a view or function, for privilege checks. Returns `None` if it has no owner
     /// of its own because it is part of another object, as a trigger is.
     pub fn object(object: &ObjectDescriptor) -> Option<Self> {
-        let says = |word: &str| {
-            object
-                .statements
-                .iter()
-                .flat_map(|text| text.split_whitespace())
-                .take(4)
-                .any(|token| token.eq_ignore_ascii_case(word))
-        };
+        // The first statement is generated, or comes from an extension's script, so its form is fixed.
+        let begins_with =
+            |head: &str| object.statements.first().is_some_and(|text| text.trim_start().starts_with(head));
 
         let class = match object.kind {
             ObjectKind::View => Class::View,
@@ -144,13 +139,13 @@ impl Securable {
             ObjectKind::TextSearchDictionary => Class::TextSearchDictionary,
             ObjectKind::Collation => Class::Collation,
             ObjectKind::Type => Class::Type,
-            ObjectKind::Function if says("procedure") => Class::Procedure,
-            ObjectKind::Function if says("aggregate") => Class::Aggregate,
+            ObjectKind::Function if begins_with("CREATE PROCEDURE ") => Class::Procedure,
+            ObjectKind::Function if begins_with("CREATE AGGREGATE ") => Class::Aggregate,
             ObjectKind::Function => Class::Function,
             ObjectKind::Operator => Class::Operator,
             ObjectKind::OperatorClass => Class::OperatorClass,
             ObjectKind::OperatorFamily => Class::OperatorFamily,
-            ObjectKind::Schema if !object.is_gone() => Class::Schema,
+            ObjectKind::Schema if !object.is_initial_schema() => Class::Schema,
             ObjectKind::Database => Class::Database,
             ObjectKind::Extension => Class::Extension,
             ObjectKind::Publication => Class::Publication,
@@ -265,8 +260,9 @@ impl CatalogSnapshot {
             .iter()
             .find(|(candidate, _)| *candidate == oid)
             .and_then(|(_, name)| Securable::language(name).ok());
+        let schema = if oid == oids::PUBLIC_NAMESPACE { self.initial_schema() } else { oids::namespace_name(oid) };
         language
-            .or_else(|| oids::namespace_name(oid).map(|name| Securable::new(Class::Schema, oid, None, name)))
+            .or_else(|| schema.map(|name| Securable::new(Class::Schema, oid, None, name)))
             .or_else(|| {
                 pg::relations::all().iter().find(|relation| relation.oid == oid).map(Securable::from_system_relation)
             })

@@ -5,12 +5,14 @@
 //!                                              └── Graph ──▶ DropClosure: what to drop, the order, RESTRICT errors
 //! ```
 //!
-//! Dependencies are not stored. They are derived from the descriptors, so no statement has to maintain them.
+//! A descriptor records the ids of what its definition names, and the snapshot indexes them in reverse. The rows of
+//! `pg_depend`, which also tell parts and columns apart, are derived from the definitions that this index finds.
 
 mod closure;
 mod of_index;
 mod of_object;
 mod of_table;
+pub mod references;
 
 use std::collections::{BTreeMap, BTreeSet};
 

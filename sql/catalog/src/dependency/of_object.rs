@@ -59,13 +59,19 @@ fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &
     }
 }
 
-/// Fallback for an object whose definition fails analysis: records dependencies on its schema and tables, so that DROP
-/// … CASCADE can still remove it.
+/// Adds the dependencies of an object whose definition cannot be analysed: those on its schema and on the whole tables
+/// that its descriptor records. So it goes with its own table, and DROP … CASCADE can still remove it.
 fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object) {
-    let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
     let address = catalog.addresses(object.id).ok().and_then(|mut addresses| addresses.pop());
     let address = address.unwrap_or(Address::relation(oids::view(object.id)));
-    rows.add(address, Normal, tables.chain([schema_address(catalog, &object.schema)]));
+    for table in &object.tables {
+        let kind = if object.goes_with(*table) { Auto } else { Normal };
+        rows.add(address, kind, [Address::relation(oids::of(*table))]);
+    }
+
+    let views = object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|it| it.kind == ObjectKind::View));
+    rows.add(address, Normal, views.map(|id| Address::relation(oids::view(*id))));
+    rows.add(address, Normal, [schema_address(catalog, &object.schema)]);
 }
 
 fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, all: &[Dependency]) {

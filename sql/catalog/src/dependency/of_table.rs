@@ -183,13 +183,12 @@ impl DependencyCollector<'_> {
     }
 
     /// Records that `part` of the table, such as a check or a default, depends on the objects that its expression
-    /// `text` references. Skips the analysis if the text cannot name a user-defined object.
+    /// `text` references. Skips the analysis if no text of the table names a user-defined object.
     fn depend_on_expression(&mut self, part: Address, kind: TextKind, text: &str) {
         let catalog = self.catalog;
         let table = self.table;
         self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
-        // A bound text qualifies user-defined types, so it has a dot if it names one or reads a field of one.
-        if pg::aliases::ids(text).is_empty() && !text.contains('.') {
+        if table.named_ids().next().is_none() {
             return;
         }
         match catalog.references(table, (kind, text)) {

@@ -44,6 +44,9 @@ pub enum AnnotationKind {
     /// Marks an index of a partitioned table that has lost the index of a partition. Its `relhassubclass` stays true.
     /// The annotation has no value.
     FormerIndexChild = 112,
+    /// Marks the id of a type, function, relation or other object that the table's expressions or indexes name. The
+    /// annotation's `part` is that id, and it has no value.
+    Reference = 160,
     /// The version of the collator that computed the sort keys in an index.
     CollatorVersion = 40,
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
@@ -112,6 +115,11 @@ impl TableRelationships {
     /// Returns true if some part of the table has an annotation of this kind.
     pub fn has_annotation(&self, topic: AnnotationKind) -> bool {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()
+    }
+
+    /// Returns the parts that have an annotation of this kind, ascending.
+    pub fn annotated_parts(&self, topic: AnnotationKind) -> impl Iterator<Item = u32> {
+        self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).map(|(stored_key, _)| *stored_key as u32)
     }
 
     /// Moves each annotation of this kind to the part that `new_part` returns for its present one.

@@ -72,7 +72,7 @@ impl CatalogSnapshot {
         Ok(Arc::clone(slot.definition.get_or_init(|| Arc::new(definition))))
     }
 
-    /// Like [`Self::definition_of`], for a look-up, to which an object that cannot be loaded does not exist.
+    /// Like [`Self::definition_or_outline`], for a look-up. An unreadable object without an outline does not exist.
     pub(super) fn visible_definition(&self, id: u32) -> Option<Arc<Definition>> {
         if let Some(definition) = self.definitions.slot(id).ok()?.definition.get() {
             return Some(Arc::clone(definition));
@@ -81,7 +81,11 @@ impl CatalogSnapshot {
             return self.view_outline(id);
         }
 
-        match self.definition_of(id) {
+        // Nothing may be built on an outline: neither another definition, which is kept, nor the decoding of a value.
+        let is_type = self.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
+        let hides_outline = is_type || LOADING.with_borrow(|loading| !loading.is_empty());
+        let definition = if hides_outline { self.definition_of(id) } else { self.definition_or_outline(id) };
+        match definition {
             Ok(definition) => Some(definition),
             Err(error) => {
                 tracing::warn!(id, %error, "a definition cannot be read");
@@ -119,7 +123,10 @@ impl CatalogSnapshot {
 
     fn load(&self, object: &Object) -> SqlResult<Definition> {
         use ObjectKind::{Database, Extension, Note};
-        if matches!(object.kind, Database | Extension | Note) || !object.kind.has_sql_definition() || object.is_gone() {
+        if matches!(object.kind, Database | Extension | Note)
+            || !object.kind.has_sql_definition()
+            || object.is_initial_schema()
+        {
             return Ok(Definition::new(object.id));
         }
 

@@ -9,6 +9,7 @@
 mod analysis;
 mod description;
 mod load;
+mod outline;
 pub(crate) mod relation;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
@@ -25,7 +26,7 @@ use pg::{
 };
 
 use crate::{
-    CatalogSnapshot, Object, annotation::AnnotationKind, descriptor::TEMPORARY, name::PUBLIC_SCHEMA, oids,
+    CatalogSnapshot, Object, annotation::AnnotationKind, descriptor::TEMPORARY, oids,
     snapshot::directory::DirectoryKey, toast,
 };
 
@@ -70,7 +71,8 @@ impl CatalogSnapshot {
 
     /// Returns the ids of the objects that may have rows of a class.
     pub fn objects_with(&self, class: u32) -> impl Iterator<Item = u32> {
-        let objects = kinds_with(class).iter().flat_map(|kind| self.of_kind(*kind)).filter(|object| !object.is_gone());
+        let objects =
+            kinds_with(class).iter().flat_map(|kind| self.of_kind(*kind)).filter(|object| !object.is_initial_schema());
         objects.map(|object| object.id).chain(self.extension_dictionaries(class))
     }
 
@@ -135,6 +137,7 @@ impl CatalogSnapshot {
         let own_temporary = &*self.searched().temporary;
         match oids::namespace_name(oid) {
             Some(name) => Some(name),
+            None if oid == oids::PUBLIC_NAMESPACE => self.initial_schema(),
             None if let Some(id) = object_of(oid) => {
                 self.object(id).filter(|object| object.kind == ObjectKind::Schema).map(|schema| schema.name.as_str())
             }
@@ -165,7 +168,7 @@ impl CatalogSnapshot {
         let Some(schema) = schema else { return Vec::new() };
         let has_class = |id: &u32| match self.object(*id) {
             Some(object) if matches!(object.kind, ObjectKind::Query | ObjectKind::Condition) => class == PG_CLASS,
-            Some(object) => kinds_with(class).contains(&object.kind) && !object.is_gone(),
+            Some(object) => kinds_with(class).contains(&object.kind) && !object.is_initial_schema(),
             None => matches!(class, PG_CLASS | PG_TYPE),
         };
 
@@ -223,7 +226,6 @@ impl Catalog for CatalogSnapshot {
         let id = match (object_of(oid), table_of(oid)) {
             (Some(id), _) => self.object(id)?.id,
             (_, Some(id)) => self.table_with_id(id).map(|table| table.id).or_else(|| Some(self.sequence(id)?.id))?,
-            _ if oid == oids::PUBLIC_NAMESPACE => CatalogSnapshot::schema(self, PUBLIC_SCHEMA)?.id,
             _ => return (oid > FLAREDB).then(relation::cluster_views),
         };
         self.visible_definition(id)
@@ -270,8 +272,11 @@ impl Catalog for CatalogSnapshot {
     }
 
     fn schema(&self, oid: u32) -> Option<Arc<Schema>> {
+        if oid == oids::PUBLIC_NAMESPACE && self.initial_schema_record().is_some() {
+            return self.initial_schema().map(|name| Arc::new(Schema { oid, name: name.to_owned() }));
+        }
         if let Some(schema) = builtin::schema(oid) {
-            return (oid != oids::PUBLIC_NAMESPACE || self.has_schema(PUBLIC_SCHEMA)).then_some(schema);
+            return Some(schema);
         }
 
         let name = match aliases::object_of(oid) {
@@ -286,6 +291,7 @@ impl Catalog for CatalogSnapshot {
     fn schema_named(&self, name: &str) -> Option<Arc<Schema>> {
         let oid = match CatalogSnapshot::schema(self, name) {
             Some(_) => oids::schema_of(self, name),
+            None if self.initial_schema() == Some(name) => oids::PUBLIC_NAMESPACE,
             None if name.starts_with(TEMPORARY) => oids::temporary(name),
             None if name.starts_with("pg_toast_temp_") => oids::temporary_toast(name),
             None if let Some(id) = aliases::id_of_schema(name) => aliases::namespace_oid(id),

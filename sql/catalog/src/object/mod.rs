@@ -16,7 +16,6 @@ use self::properties::{EventTrigger, Properties, Publication, PublishedTable};
 use crate::{
     envelope::{corruption_error, record_of, versioned},
     error::SqlResult,
-    name::PUBLIC_SCHEMA,
 };
 
 /// The stored definition of an object that is neither a table nor a sequence.
@@ -99,19 +98,11 @@ impl ObjectDescriptor {
     pub fn event_trigger(&self) -> Option<&EventTrigger> {
         if let Some(Properties::EventTrigger(event_trigger)) = &self.properties { Some(event_trigger) } else { None }
     }
-    /// Creates the tombstone that marks the schema `public` as [dropped](Self::is_gone).
-    pub fn gone_public(id: u32) -> Self {
-        let schema = PUBLIC_SCHEMA.to_owned();
-        let name = PUBLIC_SCHEMA.to_owned();
-        let others = Vec::new();
-        let tables = Vec::new();
-        let objects = Vec::new();
-        Self::new(
-            id,
-            pg::Object { kind: ObjectKind::Schema, schema, name, others, rule_of: None, tables, objects },
-            Vec::new(),
-            Vec::new(),
-        )
+    /// Creates version 1 of the [record of the initial schema](Self::is_initial_schema). An empty `name` means that the
+    /// schema is dropped.
+    pub fn initial_schema(id: u32, name: &str) -> Self {
+        let record = Self::with_properties(id, ObjectKind::Schema, name.to_owned(), None);
+        ObjectDescriptor { schema: name.to_owned(), ..record }
     }
     /// Returns the next version of the descriptor, with new statements.
     pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
@@ -124,9 +115,14 @@ impl ObjectDescriptor {
         let version = self.version + 1;
         Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
     }
-    /// Returns true for the tombstone of the dropped built-in schema `public`.
-    pub fn is_gone(&self) -> bool {
+    /// Returns true for the record which says that the schema with the oid 2200, at first `public`, was renamed or
+    /// dropped.
+    pub fn is_initial_schema(&self) -> bool {
         self.kind == ObjectKind::Schema && self.statements.is_empty()
+    }
+    /// Returns the ids of the tables, sequences and objects that the object names.
+    pub fn referenced_ids(&self) -> impl Iterator<Item = u32> {
+        self.tables.iter().chain(&self.objects).chain(&self.rule_of).copied()
     }
     /// The access method of an extension's operator class.
     pub fn access_method(&self) -> &str {

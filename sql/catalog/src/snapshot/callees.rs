@@ -1,19 +1,13 @@
 //! Finds the functions, operators and relations that stored expressions may use. Pure logic, without I/O.
 //!
-//! An expression names them by id. The body of a function may be a string that is analysed only when it runs, so what
-//! it may call is guessed from its words.
+//! An expression names them by id, and so does each of their descriptors. A body that is a string is not followed: it
+//! is analysed when it runs, in the catalog of the session.
 
-use std::{collections::BTreeSet, iter};
+use std::collections::BTreeSet;
 
 use pg::{ObjectKind, aliases, oids};
 
-use super::directory::words;
 use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor, object::Object};
-
-/// The operators that keywords such as IN, BETWEEN and LIKE call.
-const IMPLIED_OPERATORS: [&str; 12] = ["=", "<>", "<", "<=", ">", ">=", "~~", "!~~", "~~*", "!~~*", "~", "!~"];
-/// The lexer truncates names to this many bytes.
-const MAX_NAME_BYTES: usize = 63;
 
 impl ReferencedRoutines {
     /// Collects the functions, operators and relations that the stored SQL expressions `texts` reference.
@@ -55,21 +49,11 @@ impl ReferencedRoutines {
     }
 }
 
-/// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
+/// Returns the functions and operators among `objects`, plus those that their definitions name, in dependency order.
 fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut collector = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
     for object in objects.filter(|object| is_callable(object)) {
         collector.visit_object(object);
-    }
-
-    // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
-    // the list, because a string body is parsed only when it runs.
-    let mut next = 0;
-    while let Some(caller) = collector.ordered.get(next).cloned() {
-        for text in &caller.statements {
-            collector.visit_text(text);
-        }
-        next += 1;
     }
     collector.ordered
 }
@@ -81,16 +65,6 @@ struct CalleeCollector<'a> {
 }
 
 impl CalleeCollector<'_> {
-    fn visit_text(&mut self, text: &str) {
-        let catalog = self.catalog;
-        let folded = text.to_ascii_lowercase();
-        // The empty word finds the operators.
-        let names = BTreeSet::from_iter(names(text).chain(names(&folded)).chain([""]));
-        let ids = BTreeSet::from_iter(names.into_iter().flat_map(|name| catalog.candidates(name)));
-        let candidates = ids.into_iter().filter_map(|id| catalog.object(id));
-        candidates.filter(|object| may_call(text, object)).for_each(|object| self.visit_object(object));
-    }
-
     fn visit_object(&mut self, object: &Object) {
         if self.visited.contains(&object.id) {
             return;
@@ -112,57 +86,27 @@ pub(crate) fn is_callable(object: &Object) -> bool {
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 
-fn names(text: &str) -> impl Iterator<Item = &str> {
-    words(text).map(|word| &word[..word.floor_char_boundary(MAX_NAME_BYTES)])
-}
-
-/// Returns true if the SQL `text` may contain the name of the function or operator `object`.
-pub(crate) fn may_call(text: &str, object: &Object) -> bool {
-    let is_named = |name: &String| match words(name).next().unwrap_or_default() {
-        "" => text.contains(name) || IMPLIED_OPERATORS.contains(&name.as_str()),
-        first => names(text).any(|word| word.eq_ignore_ascii_case(first)),
-    };
-    is_callable(object) && iter::once(&object.name).chain(&object.others).any(is_named)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::{iter, sync::Arc};
 
     use super::*;
     use crate::ObjectDescriptor;
 
     #[test]
-    fn expressions_name_functions_by_id_and_bodies_by_name() {
-        let function = |id: u32, name: &str, body: &str| {
-            let object = ObjectDescriptor {
-                id,
-                kind: ObjectKind::Function,
-                schema: "public".into(),
-                name: name.into(),
-                version: 1,
-                statements: vec![format!("CREATE FUNCTION {name}() … {body}")],
-                path: vec!["public".into()],
-                tables: Vec::new(),
-                objects: Vec::new(),
-                others: Vec::new(),
-                rule_of: None,
-                extension: None,
-                properties: None,
-            };
-            Arc::new(object)
-        };
-
+    fn expressions_and_functions_name_functions_by_id() {
         let mut catalog = CatalogSnapshot::default();
-        for object in [function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")] {
-            catalog.put_object(object);
+        for (id, name, objects) in [(1, "f", vec![2]), (2, "g", Vec::new()), (3, "h", Vec::new())] {
+            let function = ObjectDescriptor::with_properties(id, ObjectKind::Function, name.into(), None);
+            let statements = vec![format!("CREATE FUNCTION {name}() … 'SELECT h()'")];
+            catalog.put_object(Arc::new(ObjectDescriptor { statements, objects, ..function }));
         }
 
         let called = |text: &str| {
             ReferencedRoutines::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>()
         };
-        assert_eq!(called("a > pg_object_1.f(b)"), [1, 2]);
-        assert_eq!(called("pg_object_3.fg(1)"), [3]);
+        assert_eq!(called("a > pg_object_1.f(b)"), [2, 1]);
+        assert_eq!(called("pg_object_3.h(1)"), [3]);
         assert!(called("f(g, 'x')").is_empty());
     }
 }

@@ -1,8 +1,7 @@
 //! An in-memory index that finds descriptors by name, by kind and by dependency, without scanning all of them. Pure
 //! logic, without I/O.
 //!
-//! A name is indexed by the hash of its first word, so the words of a function's body find the names that it can
-//! contain, quoted or not. Lookups return candidates, whose names the caller must compare.
+//! A name is indexed by its hash. So lookups return candidates, whose names the caller must compare.
 
 use std::hash::{Hash, Hasher};
 
@@ -10,15 +9,11 @@ use pg::{ObjectKind, hash::FastHasher};
 
 use crate::{ObjectDescriptor, SequenceDescriptor, TableDescriptor, descriptor::TEMPORARY, shared_map::SharedMap};
 
-/// Splits a text at each character other than a letter, a digit or `_`. The result has empty words too.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|letter: char| letter.is_ascii() && !letter.is_ascii_alphanumeric() && letter != '_')
-}
-
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DirectoryKey {
-    Word(u64),
+    /// The hash of a name, in any schema.
+    Name(u64),
     /// The hash of a whole name and its schema.
     Qualified(u64),
     Kind(u8),
@@ -32,6 +27,11 @@ pub(crate) enum DirectoryKey {
     MadeOf(u32),
     /// Like `MadeOf`, without the tables, views and functions, of which there may be thousands.
     AttachedTo(u32),
+    /// Looks up the tables that [refer to](TableDescriptor::referenced_ids) the table, sequence or object with this id.
+    TablesUsing(u32),
+    /// Looks up the [records of the initial schema](ObjectDescriptor::is_initial_schema), of which a database has at
+    /// most one.
+    InitialSchema,
     /// Looks up the tables whose expressions call user-defined functions or operators.
     Callers,
     /// Looks up the table that owns the index or constraint with this id.
@@ -39,12 +39,11 @@ pub(crate) enum DirectoryKey {
 }
 
 impl DirectoryKey {
-    /// Returns the lookup key for an object name: the hash of the name's first word. Operator names such as `+` contain
-    /// no word, so they all get the hash of the empty string.
+    /// Returns the lookup key for an object name.
     pub(crate) fn name(name: &str) -> Self {
         let mut hasher = FastHasher::default();
-        hasher.write(words(name).next().unwrap_or_default().as_bytes());
-        DirectoryKey::Word(hasher.finish())
+        hasher.write(name.as_bytes());
+        DirectoryKey::Name(hasher.finish())
     }
 
     /// Returns the lookup key for a name in a schema. `None` stands for an unknown schema.
@@ -81,6 +80,7 @@ impl DirectoryKey {
         (names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys))
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
             .chain(types.map(DirectoryKey::ColumnOf))
+            .chain(table.referenced_ids().map(DirectoryKey::TablesUsing))
             .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))
             .chain(Self::temporary(&table.schema))
     }
@@ -96,6 +96,7 @@ impl DirectoryKey {
             .chain(parts.clone().map(|id| DirectoryKey::MadeOf(*id)))
             .chain(parts.filter(move |_| is_attached).map(|id| DirectoryKey::AttachedTo(*id)))
             .chain([Self::kind(object.kind), Self::qualified(Some(&object.schema), &object.name)])
+            .chain(object.is_initial_schema().then_some(DirectoryKey::InitialSchema))
             .chain(is_extension_type.then_some(DirectoryKey::ExtensionTypes))
             .chain(Self::temporary(&object.schema))
     }

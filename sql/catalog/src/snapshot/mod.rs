@@ -8,6 +8,7 @@ mod invalidation;
 pub mod links;
 pub mod partition_constraint;
 pub mod placement;
+mod schemas;
 pub(crate) mod slots;
 pub(crate) mod usage;
 
@@ -36,7 +37,7 @@ use crate::{
     },
     sequence::Sequence,
     shared_map::SharedMap,
-    snapshot::callees::{is_callable, may_call},
+    snapshot::callees::is_callable,
     table_locks::{Mode, Modes},
 };
 
@@ -549,9 +550,7 @@ impl CatalogSnapshot {
 
         let may_call_changed = |table: &&Table| {
             let called = table.family.callable.objects();
-            let mut bodies = called.iter().flat_map(|function| &function.statements).map(String::as_str);
             called.iter().any(|function| function.id == changed.id || function.objects.contains(&changed.id))
-                || bodies.any(|text| may_call(text, changed))
         };
         let callers = self.directory.ids_for_key(DirectoryKey::Callers).filter_map(|id| self.by_id(id));
         let callers: Vec<Table> = callers.filter(may_call_changed).cloned().collect();
@@ -582,17 +581,6 @@ impl CatalogSnapshot {
     /// Looks up a view by name, on the search path if `schema` is `None`.
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
         self.named(ObjectKind::View, self.schema_of_relation(schema, name)?, name)
-    }
-    /// Looks up a user-defined schema.
-    pub fn schema(&self, name: &str) -> Option<&Object> {
-        self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())
-    }
-    /// Returns true if the schema exists. `public` exists without a descriptor until it is dropped.
-    pub fn has_schema(&self, name: &str) -> bool {
-        match self.named(ObjectKind::Schema, name, name) {
-            Some(schema) => !schema.is_gone(),
-            None => name == PUBLIC_SCHEMA,
-        }
     }
     /// Returns true if the table or one of its partitioned ancestors has a trigger.
     pub fn has_triggers(&self, table: u32) -> bool {

@@ -1,38 +1,37 @@
-//! Finds the tables that depend on an object. Pure logic, without I/O.
+//! What a table's definition names, and in reverse the tables that name an object. Pure logic, without I/O.
 
-use pg::{
-    ObjectKind,
-    oids::{object_of, table_of},
-    quoted,
-};
+use std::collections::BTreeSet;
 
-use crate::{CatalogSnapshot, Table};
+use pg::oids::{definer_of_type, object_of};
 
-/// The tables whose columns or expressions may use the table, sequence or object with this id.
+use super::directory::DirectoryKey;
+use crate::{CatalogSnapshot, Table, TableDescriptor, annotation::AnnotationKind};
+
+impl TableDescriptor {
+    /// Returns the recorded ids of the user-defined things that the table's expressions and indexes name.
+    pub fn named_ids(&self) -> impl Iterator<Item = u32> {
+        self.family.annotated_parts(AnnotationKind::Reference)
+    }
+
+    /// Replaces the record of [`Self::named_ids`].
+    pub fn set_named_ids(&mut self, ids: &BTreeSet<u32>) {
+        self.family.remove_annotations(AnnotationKind::Reference, |_| true);
+        for id in ids {
+            self.annotate(AnnotationKind::Reference, *id, Some(String::new()));
+        }
+    }
+
+    /// Returns [`Self::named_ids`], and the ids of the types, collations and sequences of the table and its columns.
+    /// An id may be repeated.
+    pub fn referenced_ids(&self) -> impl Iterator<Item = u32> {
+        let types = self.columns.iter().filter_map(|column| definer_of_type(column.column_type.pg_type.oid()));
+        let sequences = self.columns.iter().filter_map(|column| column.sequence);
+        let own_type = self.family.of_type().and_then(object_of);
+        self.named_ids().chain(types).chain(sequences).chain(self.collation_ids()).chain(own_type)
+    }
+}
+
+/// Returns the tables whose columns, expressions or indexes use the table, sequence or object `id`, ordered by id.
 pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = &Table> {
-    // Stored expressions refer to a type or an operator class by its schema-qualified name, not by id.
-    let is_named = |kind| matches!(kind, ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass);
-    let object = catalog.object(id).filter(|object| is_named(object.kind));
-    let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));
-    let names = names.chain(catalog.by_id(id).map(|table| &table.name));
-    let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
-
-    // An index does not name the default operator class of a key.
-    let class = object.filter(|object| object.kind == ObjectKind::OperatorClass && object.extension.is_some());
-    let method = class.map(|class| class.access_method());
-
-    catalog.tables().filter(move |table| {
-        let is_typed = table.columns.iter().any(|column| {
-            let oid = column.column_type.pg_type.oid();
-            column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
-        });
-        let mut texts =
-            table.expressions().chain(table.expression_indexes.iter().map(|index| index.definition.as_str()));
-        is_typed
-            || method.is_some_and(|method| table.expression_indexes.iter().any(|index| index.method() == method))
-            || table.family.of_type().and_then(object_of) == Some(id)
-            || table.collation_ids().any(|collation_id| collation_id == id)
-            || table.family.callable.named().contains(&id)
-            || texts.any(|text| names.iter().any(|name| text.contains(name)))
-    })
+    catalog.directory.ids_for_key(DirectoryKey::TablesUsing(id)).filter_map(|table| catalog.by_id(table))
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, denied},
-    descriptor::{PUBLIC_SCHEMA, TEMPORARY},
+    descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
     role::{LAST_SYSTEM_OID, POSTGRES_OID, acl, protection::Protection},
@@ -34,18 +34,11 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         .put_objects
         .iter()
         .filter(|object| object.extension.is_none() && before.object(object.id) != Some(object));
-    let mut changed: Vec<Securable> =
+    let changed: Vec<Securable> =
         tables.chain(sequences).chain(objects.filter_map(|object| Securable::object(object))).collect();
 
-    let public = now.securable_schema(PUBLIC_SCHEMA)?;
-    match (before.has_schema(PUBLIC_SCHEMA), now.has_schema(PUBLIC_SCHEMA)) {
-        (false, true) => changed.push(public.clone()),
-        (true, false) => pending.stage_owner_and_acls(now.protection_key(&public), None),
-        _ => {}
-    }
-
     for object in changed {
-        let old = before.securable(object.oid).filter(|_| object != public);
+        let old = before.securable(object.oid);
         let is_renamed = |old: &Securable| (&old.schema, &old.name) != (&object.schema, &object.name);
         if old
             .as_ref()
@@ -175,7 +168,7 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
         )
         .with_detail(format!("Sequence \"{name}\" is linked to table \"{}\".", table.name)));
     }
-    if object.is_builtin() && object.class != Class::Database && name != PUBLIC_SCHEMA {
+    if object.is_builtin() && object.class != Class::Database && object.oid != catalog::oids::PUBLIC_NAMESPACE {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
     }
 

@@ -15,6 +15,7 @@ use catalog::{
         acl::PUBLIC,
         protection::{Policy, Protection},
     },
+    table_locks::Mode,
 };
 use gateway::Gateway;
 use pg::ObjectKind;
@@ -40,6 +41,33 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
     table
         .cloned()
         .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", relation.name)))
+}
+
+/// Returns the table locks of a statement: one on its table, and one on each relation that a new condition reads.
+pub fn locks(
+    catalog: &CatalogSnapshot,
+    statement: &PolicyStatement,
+    session_snapshot: &pg::SessionSnapshot,
+) -> Vec<(u32, Mode)> {
+    let Ok(table) = table(catalog, statement) else { return Vec::new() };
+    let mut locks = vec![(table.id, Mode::AccessExclusive)];
+    if let PolicyAction::Create { clauses, .. } | PolicyAction::Alter(clauses) = &statement.action {
+        for text in clauses.using.iter().chain(&clauses.check) {
+            locks.extend(crate::locks::of_definition(
+                &condition_view(CONDITION, &table, text),
+                catalog,
+                session_snapshot,
+            ));
+        }
+    }
+    locks
+}
+
+/// Returns the statement that creates the hidden view `name` for a condition of a policy on `table`.
+fn condition_view(name: &str, table: &Table, condition: &str) -> String {
+    let schema = quoted(&table.schema);
+    let table_name = quoted(&table.name);
+    format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {condition}")
 }
 
 /// Runs CREATE, ALTER or DROP POLICY, adding its changes to `pending`. Returns notices for the client.
@@ -153,10 +181,7 @@ async fn store_condition(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
-    let schema = quoted(&table.schema);
-    let table_name = quoted(&table.name);
-    let view =
-        format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {text}");
+    let view = condition_view(&name, table, text);
 
     pending.catalog.analyze_clause(
         table,

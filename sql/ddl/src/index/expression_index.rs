@@ -18,6 +18,7 @@ use analyzer::{
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     binding::Clause,
+    dependency::references::References,
     descriptor::{Exclusion, ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
@@ -296,15 +297,18 @@ pub async fn create(
 
     if on_expressions.entries != IndexEntryKind::None {
         if create.concurrently {
-            index::build_concurrently(
-                gateway,
-                &calling,
-                id,
-                &|table| table.expression_indexes.push(on_expressions.clone()),
-                create,
-                transaction,
-            )
-            .await?
+            // The build commits the index itself, before the statement's end would record what it names.
+            let named_ids = pending.catalog.ids_named_by(&new)?;
+            let mut references = References::default();
+            for id in &named_ids {
+                references.require(&pending.catalog, *id);
+            }
+
+            let push = |table: &mut TableDescriptor| {
+                table.expression_indexes.push(on_expressions.clone());
+                table.set_named_ids(&named_ids);
+            };
+            index::build_concurrently(gateway, &calling, id, &push, references, create, transaction).await?
         } else {
             index::fill_in(gateway, pending, table, new, codec.clone(), transaction).await?
         }

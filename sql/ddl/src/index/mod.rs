@@ -29,7 +29,8 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     annotation::AnnotationKind,
-    changes::CatalogChanges,
+    changes::{CatalogChanges, ChangeBase},
+    dependency::references::References,
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
@@ -285,7 +286,7 @@ pub async fn create(
             table.indexes.push(index.clone());
             table.family.annotations.clone_from(&new.family.annotations);
         };
-        build_concurrently(gateway, &table, index.id, &push, create, transaction).await?;
+        build_concurrently(gateway, &table, index.id, &push, References::default(), create, transaction).await?;
     } else {
         let codec = IndexCodec::new(&new, &index);
         fill_in(gateway, pending, &table, new, codec, transaction).await?;
@@ -409,12 +410,14 @@ pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned
     }
 }
 
-/// Builds the index with this id without blocking writers. `push` adds the index to a table's descriptor.
+/// Builds the index with this id without blocking writers. `push` adds the index to a table's descriptor, and
+/// `references` has what the index names.
 pub async fn build_concurrently(
     gateway: &Arc<Gateway>,
     table: &Table,
     index: u32,
     push: &(dyn Fn(&mut TableDescriptor) + Sync),
+    references: References,
     create: &CreateIndex,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
@@ -425,7 +428,7 @@ pub async fn build_concurrently(
 
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
-    let (_, version) = update_descriptor(gateway, table.id, Some(table.version), add).await?;
+    let (_, version) = update_definition(gateway, table.id, Some(table.version), references, add).await?;
 
     let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let build = transaction.guard.run(async {
@@ -470,6 +473,17 @@ pub(crate) async fn update_descriptor(
     expected: Option<u64>,
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
+    update_definition(gateway, id, expected, References::default(), change).await
+}
+
+/// Like [`update_descriptor`], for a change that names other objects. Also fails with 40001 if those have changed.
+async fn update_definition(
+    gateway: &Gateway,
+    id: u32,
+    expected: Option<u64>,
+    references: References,
+    change: impl Fn(&mut TableDescriptor),
+) -> SqlResult<(Table, Version)> {
     for _ in 0..CHANGE_ATTEMPTS {
         let txn = gateway.client().begin().await?;
         let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;
@@ -483,7 +497,8 @@ pub(crate) async fn update_descriptor(
         let new = Arc::new(new);
 
         let expected = BTreeMap::from([(id, table.version)]);
-        let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, ..Default::default() };
+        let base = ChangeBase { references: references.clone(), ..ChangeBase::default() };
+        let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, base, ..Default::default() };
         let outcome = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };

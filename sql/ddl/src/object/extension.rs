@@ -21,7 +21,10 @@ use pg::{
     extensions::{CreateExtension, Extension, Statement, pg_cron},
 };
 
-use crate::PendingDdl;
+use crate::{
+    PendingDdl,
+    expressions::{Dependents, unwritable},
+};
 
 /// The name of the extension that is preinstalled in every database.
 const LANGUAGE: &str = "plpgsql";
@@ -37,6 +40,7 @@ pub async fn run(
         Statement::Create(create) => self::create(gateway, pending, &create, session_snapshot).await,
         Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
         Statement::Update { name, version } => update(gateway, pending, &name, version.as_deref()).await,
+        Statement::SetSchema { name, schema } => set_schema(pending, &name, &schema).map(|()| Vec::new()),
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
@@ -210,6 +214,76 @@ async fn update(
     Ok(Vec::new())
 }
 
+/// Runs ALTER EXTENSION … SET SCHEMA: moves the members, and rewrites the definitions that name them. Fails with 0A000
+/// if the extension is not relocatable, or if a member has left its schema.
+fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<()> {
+    let before = Arc::clone(&pending.catalog);
+    let (object, extension) = find_installed(&before, name)?;
+    let target = before.securable_schema(schema)?;
+    before.check(&target, acl::CREATE)?;
+    if object.schema == schema {
+        return Ok(());
+    }
+
+    let refusal =
+        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" does not support SET SCHEMA"));
+    if !extension.is_relocatable() {
+        return Err(refusal());
+    }
+    if !before.has_schema(schema) {
+        return Err(SqlError::unsupported("an extension in a system schema or a temporary schema"));
+    }
+
+    let members = Vec::from_iter(before.objects().filter(|member| member.extension == Some(object.id)));
+    if let Some(member) = members.iter().find(|member| member.schema != object.schema) {
+        let detail = format!("{} is not in the extension's schema \"{}\"", member.name, object.schema);
+        return Err(refusal().with_detail(detail));
+    }
+    for member in &members {
+        check_names_unused(&*before, &*before.definition_of(member.id)?, Some(target.oid))?;
+    }
+
+    let path = vec![schema.to_owned()];
+    let version = object.version + 1;
+    pending.put_object(Arc::new(ObjectDescriptor { schema: schema.to_owned(), path, version, ..(*object).clone() }));
+    let moved_members = members_after_move(&pending.catalog, &object);
+    let moved_ids = Vec::from_iter(moved_members.iter().map(|member| member.id));
+    pending.put_objects(moved_members);
+
+    for member in moved_ids.iter().filter_map(|id| pending.catalog.object(*id)) {
+        pending.catalog.definition_of(member.id).map_err(|error| unwritable(&member.name, &error))?;
+    }
+    Dependents::of(&before, catalog::dependency::with_users(moved_ids, &before)).follow(pending, &before)
+}
+
+/// Returns the next versions of the members of an extension that has a new schema in `catalog`, and of the members of
+/// the extensions that require it. Their statements stay, and find each other through a new search path.
+fn members_after_move(catalog: &CatalogSnapshot, moved: &ObjectDescriptor) -> Vec<Object> {
+    let mut members = Vec::new();
+    for extension in catalog.of_kind(ObjectKind::Extension) {
+        let required = pg::extensions::named(&extension.name).and_then(|script| script.requires);
+        if extension.id != moved.id && required != Some(moved.name.as_str()) {
+            continue;
+        }
+
+        let path = script_path(catalog, extension);
+        for member in catalog.objects().filter(|member| member.extension == Some(extension.id)) {
+            let schema = if extension.id == moved.id { &extension.schema } else { &member.schema };
+            let next = ObjectDescriptor { version: member.version + 1, ..(**member).clone() };
+            members.push(Arc::new(ObjectDescriptor { schema: schema.clone(), path: path.clone(), ..next }));
+        }
+    }
+    members
+}
+
+/// Returns the search path of an extension's script: its schema, and that of the extension that it requires.
+fn script_path(catalog: &CatalogSnapshot, extension: &ObjectDescriptor) -> Vec<String> {
+    let required = pg::extensions::named(&extension.name).and_then(|script| catalog.extension(script.requires?));
+    let mut schemas = vec![extension.schema.clone()];
+    schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
+    schemas
+}
+
 /// Returns the part of a script's statement that identifies its member. A view keeps its installed query.
 fn member_identity(statement: &str) -> &str {
     let text = statement.trim();
@@ -227,11 +301,7 @@ fn add_members(
         return Ok(());
     }
 
-    let required =
-        pg::extensions::named(&extension.name).and_then(|script| pending.catalog.extension(script.requires?));
-    let mut schemas = vec![extension.schema.clone()];
-    schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
-
+    let schemas = script_path(&pending.catalog, extension);
     let mut catalog = CatalogSnapshot::clone(&pending.catalog);
     let mut created = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
@@ -247,7 +317,7 @@ fn add_members(
             creation_path: &schemas,
         };
         let definition = with_current(&shared, || define::load(&shared, &script))?;
-        check_names_unused(&*shared, &definition)?;
+        check_names_unused(&*shared, &definition, None)?;
 
         let with_member = super::overlay(&shared, [&definition]);
         let pg::Object { kind, name, objects, others, .. } =
@@ -281,10 +351,11 @@ fn add_members(
     Ok(())
 }
 
-/// Fails if a user's object has the name of a new member.
-fn check_names_unused(catalog: &dyn Catalog, definition: &Definition) -> SqlResult<()> {
+/// Fails if a user's object has the name of a new member, or of one that moves to the schema with the oid `target`.
+fn check_names_unused(catalog: &dyn Catalog, definition: &Definition, target: Option<u32>) -> SqlResult<()> {
     for row in &definition.rows {
         let (namespace, name) = row.qualified_name();
+        let namespace = target.unwrap_or(namespace);
         let (state, message) = match row {
             Row::Function(new)
                 if catalog.functions_named(namespace, name).iter().any(|old| old.input_types == new.input_types) =>

@@ -11,7 +11,7 @@ pub mod domain;
 pub mod event_trigger;
 pub(crate) mod extension;
 pub(crate) mod relation;
-mod schema;
+pub(crate) mod schema;
 pub mod sequence;
 pub mod stored_type;
 pub(crate) mod support;
@@ -24,13 +24,13 @@ use std::{
 use analyzer::define::{self, Stored};
 use catalog::{
     Address, CatalogSnapshot, Object, ObjectDescriptor,
-    descriptor::{PUBLIC_SCHEMA, TEMPORARY},
+    descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult},
 };
 use gateway::Gateway;
 use pg::{
     ObjectKind, ParsedStatement, SessionSnapshot,
-    ast::Node,
+    ast::{Node, ObjectType},
     catalog::{Catalog, Definition, Function, MemoryCatalog, PG_OPERATOR, Relation, Schema, Type, with_current},
     oids,
 };
@@ -79,6 +79,12 @@ pub async fn run(
     {
         return comment::put(pending, id, target, text).map(|()| Vec::new());
     }
+    if let Node::RenameStmt(rename) = parsed.node()
+        && rename.renameType == ObjectType::OBJECT_SCHEMA
+        && rename.subname.as_deref() == pending.catalog.initial_schema()
+    {
+        return schema::rename_initial(pending, id, rename.newname.as_deref().unwrap_or_default()).map(|()| Vec::new());
+    }
     apply(pending, parsed, id, session_snapshot)
 }
 
@@ -123,8 +129,9 @@ pub(crate) fn apply(
     }
 
     match (&objects[..], definitions.first().and_then(Definition::first::<Schema>)) {
-        ([object], Some(_)) if parsed.renames() => schema::rename(pending, object, &new)?,
-        (_, Some(schema)) if schema.name == PUBLIC_SCHEMA => restore_public_schema(pending),
+        ([object], Some(_)) if let Some(old) = before.object(object.id).filter(|_| parsed.renames()) => {
+            schema::rename(pending, &old.name, object, &new)?;
+        }
         _ => {
             pending.put_objects(objects);
             settle(pending, &before, &definitions, parsed, session)?;
@@ -206,8 +213,9 @@ fn settle(
     let mut reshaped = Vec::new();
     for definition in definitions.iter().filter(|definition| before.object(definition.id).is_some()) {
         let id = definition.id;
-        let old = before.definition_of(definition.id)?;
         check_apart(&pending.catalog, id)?;
+        // Nothing can follow from an unreadable definition that the statement replaces.
+        let Ok(old) = before.definition_of(id) else { continue };
         stored_type::check_attributes(before, &old, definition, parsed)?;
 
         if parsed.renames() || columns(&old) != columns(definition) {
@@ -236,6 +244,8 @@ fn settle(
             || matches!(parsed.node(), Node::AlterDomainStmt(_));
         if is_written {
             support::check(&pending.catalog, definition, session)?;
+            let object = pending.catalog.object(definition.id).cloned();
+            pending.require(object.iter().flat_map(|object| object.referenced_ids()));
         }
     }
 
@@ -277,13 +287,6 @@ pub(crate) fn remove_parts(
         }
     }
     Ok(changed.into_keys().collect())
-}
-
-/// Recreates the built-in schema `public` by removing the marker that it was dropped.
-fn restore_public_schema(pending: &mut PendingDdl) {
-    let dropped_ids: Vec<u32> =
-        pending.catalog.objects().filter(|object| object.is_gone()).map(|object| object.id).collect();
-    dropped_ids.into_iter().for_each(|dropped_id| pending.drop_object(dropped_id));
 }
 
 /// Fails with 0A000 if an object depends on itself, because it could not be created again from its statements.

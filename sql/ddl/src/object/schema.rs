@@ -1,26 +1,72 @@
-//! ALTER SCHEMA … RENAME TO. Descriptors and stored statements contain schema names, so all affected ones get a new
-//! version.
+//! ALTER SCHEMA … RENAME TO, and the removal of a schema. Descriptors and stored statements contain schema names, so a
+//! rename gives all affected ones a new version.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    Object, ObjectDescriptor, TableDescriptor,
+    CatalogSnapshot, Object, ObjectDescriptor, TableDescriptor,
     error::{SqlError, SqlResult},
+    oids,
+    role::acl,
     sequence::SequenceDescriptor,
 };
-use pg::{ObjectKind, catalog::Catalog};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    catalog::{Catalog, Definition, Schema},
+};
 
 use crate::PendingDdl;
 
-/// Stores a schema under its new name. `names` is the catalog in which it already has that name.
-pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
+/// Returns the next record of the initial schema, in which it has this name. A first record gets the id `id`.
+fn initial_schema_record(catalog: &CatalogSnapshot, id: u32, name: &str) -> Object {
+    Arc::new(match catalog.initial_schema_record() {
+        Some(old) => ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::initial_schema(old.id, name) },
+        None => ObjectDescriptor::initial_schema(id, name),
+    })
+}
+
+/// Removes a schema whose members are dropped by the same statement.
+pub(crate) async fn remove(gateway: &Gateway, pending: &mut PendingDdl, name: &str) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    pending.vacate_schema(name);
+    if let Some(schema) = catalog.schema(name) {
+        pending.drop_object(schema.id);
+        return Ok(());
+    }
+
+    pending.stage_owner_and_acls(catalog.protection_key(&catalog.securable_schema(name)?), None);
+    pending.put_object(initial_schema_record(&catalog, gateway.new_ids(1).await?, ""));
+    Ok(())
+}
+
+/// Renames the initial schema, which keeps its oid, owner, privileges and comment. `id` is an unused object id.
+pub(super) fn rename_initial(pending: &mut PendingDdl, id: u32, name: &str) -> SqlResult<()> {
+    let before = Arc::clone(&pending.catalog);
+    let old = before.initial_schema().unwrap_or_default();
+    analyzer::define::check_new_schema_name(&*before, name)?;
+    before.check_owner(&before.securable_schema(old)?)?;
+    before.check(&before.own_database(), acl::CREATE)?;
+
+    let record = initial_schema_record(&before, id, name);
+    let mut definition = Definition::new(record.id);
+    definition.push(Schema { oid: oids::PUBLIC_NAMESPACE, name: name.to_owned() });
+    rename(pending, old, &record, &super::overlay(&before.shared(), [&definition]))
+}
+
+/// Stores the schema that is named `old` under its new name. `names` is the catalog in which it already has that name.
+pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
     let analysed = pending.catalog.shared();
-    let old = &before.object(schema.id).ok_or_else(|| SqlError::internal("a renamed schema has gone"))?.name;
+    pending.vacate_schema(old);
     let renamed = |name: &String| if name == old { schema.name.clone() } else { name.clone() };
 
     let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));
-    members.extend(before.objects().filter(|object| object.schema == *old).map(|object| object.id));
+    members.extend(before.objects().filter(|object| object.schema == old).map(|object| object.id));
+    if schema.is_initial_schema() {
+        // This schema has no id, so no descriptor records that a `regnamespace` constant names it.
+        members.extend(before.objects().filter(|object| object.is_bindable()).map(|object| object.id));
+    }
     // A statement may also name the type of a column or of a function's result, which its descriptor does not list.
     let affected = catalog::dependency::with_users(members.iter().copied(), &before);
 
@@ -39,13 +85,13 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
         }
     }
 
-    for sequence in before.sequences().filter(|sequence| sequence.schema == *old) {
+    for sequence in before.sequences().filter(|sequence| sequence.schema == old) {
         let now =
             SequenceDescriptor { schema: schema.name.clone(), version: sequence.version + 1, ..(**sequence).clone() };
         pending.put_sequence(sequence, Arc::new(now));
     }
     pending.put_objects(objects);
-    for table in before.tables().filter(|table| table.schema == *old) {
+    for table in before.tables().filter(|table| table.schema == old) {
         pending.put(Arc::new(TableDescriptor {
             schema: schema.name.clone(),
             version: table.version + 1,

@@ -44,6 +44,11 @@ impl StoredSql {
         StoredSql(Arc::new(Source { node: OnceLock::from(Ok(node)), ..Self::from_text(text, false, path) }))
     }
 
+    /// Stands for the SQL of a definition that cannot be read. [`StoredSql::node`] fails with `error`.
+    pub fn unreadable(error: Error) -> Self {
+        StoredSql(Arc::new(Source { node: OnceLock::from(Err(error)), ..Self::from_text("", false, &[]) }))
+    }
+
     /// Returns the SQL that the node is parsed from.
     pub fn text(&self) -> &str {
         &self.0.text

@@ -128,6 +128,11 @@ impl Extension {
         settings: &[],
     };
 
+    /// Returns true if ALTER EXTENSION … SET SCHEMA may move the extension (`pg_extension.extrelocatable`).
+    pub fn is_relocatable(&self) -> bool {
+        ![pg_cron::EXTENSION.name, postgis::EXTENSION.name].contains(&self.name)
+    }
+
     /// Returns the parsed statements of the extension's installation script.
     pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
@@ -176,6 +181,13 @@ pub enum Statement {
         name: String,
         /// The version after TO.
         version: Option<String>,
+    },
+    /// ALTER EXTENSION … SET SCHEMA.
+    SetSchema {
+        /// The extension's name.
+        name: String,
+        /// The schema to move the extension's objects to.
+        schema: String,
     },
     /// COMMENT ON EXTENSION.
     Comment {
@@ -249,7 +261,8 @@ impl Statement {
             }
             Node::AlterExtensionContentsStmt(_) => return Err(not_yet("ALTER EXTENSION … ADD or DROP")),
             Node::AlterObjectSchemaStmt(alter) if alter.objectType == ObjectType::OBJECT_EXTENSION => {
-                return Err(not_yet("ALTER EXTENSION … SET SCHEMA"));
+                let name = if let Some(Node::String(name)) = &alter.object { name.to_string() } else { String::new() };
+                Statement::SetSchema { name, schema: text_of(&alter.newschema) }
             }
             _ => return Ok(None),
         }))

@@ -22,4 +22,5 @@ mod sorted_writes;
 mod spill;
 mod supervisor;
 mod support;
+mod unreadable;
 mod write_paths;

@@ -11,13 +11,16 @@ use pg::catalog::PG_NAMESPACE;
 
 use super::privileges;
 
-pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_init_privs");
     for (schema, privileges) in [
         (oids::PUBLIC_NAMESPACE, privileges::OF_PUBLIC),
         (oids::PG_CATALOG_NAMESPACE, privileges::OF_SYSTEM_SCHEMAS),
         (oids::INFORMATION_NAMESPACE, privileges::OF_SYSTEM_SCHEMAS),
     ] {
+        if schema == oids::PUBLIC_NAMESPACE && snapshot.initial_schema().is_none() {
+            continue;
+        }
         rows.push(&[
             ("objoid", oid(schema)),
             ("classoid", oid(PG_NAMESPACE)),

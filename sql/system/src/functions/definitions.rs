@@ -265,6 +265,11 @@ impl FunctionCatalog {
     }
 
     fn expressions_of(&self, oid: u32, pretty: bool) -> SqlResult<Option<String>> {
+        // No look-up finds the outline of an unreadable type, whose default must raise the error.
+        if let Some(object) = pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
+            self.0.definition_of(object.id)?;
+        }
+
         let datum = &Datum::Oid(oid);
         let texts: Vec<String> = if let Some((table, index)) = self.expression_index(datum) {
             ShownIndex::new(&self.0, table, index, pretty)?.keys.into_iter().filter_map(|key| key.expression).collect()

@@ -23,13 +23,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     ]);
 
     for extension in snapshot.of_kind(pg::ObjectKind::Extension) {
-        let version = pg::extensions::named(&extension.name).map_or("", |available| available.version);
+        let available = pg::extensions::named(&extension.name);
+        let version = available.map_or("", |available| available.version);
         rows.push(&[
             ("oid", oid(oids::view(extension.id))),
             ("extname", text(extension.name.as_str())),
             ("extowner", oid(oids::OWNER)),
             ("extnamespace", oid(oids::schema_of(snapshot, &extension.schema))),
-            ("extrelocatable", truth(true)),
+            ("extrelocatable", truth(available.is_some_and(pg::extensions::Extension::is_relocatable))),
             ("extversion", text(version)),
         ]);
 
@@ -38,7 +39,6 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                 snapshot.cron_members().into_iter().filter(|(_, name)| pg_cron::DUMPED_RELATIONS.contains(name));
             let relations = Vec::from_iter(dumped.map(|(id, _)| oids::of(id).to_string()));
             rows.amend(&[
-                ("extrelocatable", truth(false)),
                 ("extconfig", text(format!("{{{}}}", relations.join(",")))),
                 ("extcondition", text(format!("{{{}}}", vec!["\"\""; relations.len()].join(",")))),
             ]);

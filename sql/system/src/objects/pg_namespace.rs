@@ -15,10 +15,8 @@ use crate::access::privileges;
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_namespace");
     for id in [oids::PG_CATALOG_NAMESPACE, oids::PUBLIC_NAMESPACE, oids::INFORMATION_NAMESPACE] {
-        let name = oids::namespace_name(id).unwrap_or_default();
-        if id == oids::PUBLIC_NAMESPACE && !snapshot.has_schema(name) {
-            continue;
-        }
+        let name = if id == oids::PUBLIC_NAMESPACE { snapshot.initial_schema() } else { oids::namespace_name(id) };
+        let Some(name) = name else { continue };
         let (owner, privileges) = match id {
             oids::PUBLIC_NAMESPACE => (DATABASE_OWNER, privileges::OF_PUBLIC),
             _ => (oids::OWNER, privileges::OF_SYSTEM_SCHEMAS),
@@ -34,7 +32,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         rows.push(&[("oid", oid(toast)), ("nspname", text(name)), ("nspowner", oid(oids::OWNER))]);
     }
 
-    for schema in snapshot.objects().filter(|object| object.kind == ObjectKind::Schema && !object.is_gone()) {
+    for schema in snapshot.objects().filter(|object| object.kind == ObjectKind::Schema && !object.is_initial_schema()) {
         rows.push(&[
             ("oid", oid(oids::view(schema.id))),
             ("nspname", text(schema.name.as_str())),

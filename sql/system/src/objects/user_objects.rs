@@ -62,16 +62,12 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
     }
 }
 
-/// Returns the rows of one kind in the objects with these ids. Fails if a definition cannot be read, because leaving
-/// that object out would let pg_dump succeed with an incomplete dump.
+/// Returns the rows of one kind in the objects with these ids. Fails for an unreadable definition without an outline,
+/// because leaving that object out would let pg_dump succeed with an incomplete dump.
 fn rows_in<R: CatalogRow>(snapshot: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<Vec<Arc<R>>> {
     let mut rows = Vec::new();
     for id in ids {
-        let definition = snapshot.definition_of(id).map_err(|error| match snapshot.object(id) {
-            Some(object) => error.with_hint(format!("Drop {}.{}, and create it again.", object.schema, object.name)),
-            None => error,
-        })?;
-        rows.extend(definition.all::<R>().cloned());
+        rows.extend(snapshot.definition_or_outline(id)?.all::<R>().cloned());
     }
 
     rows.sort_by_key(|row| row.oid());
@@ -127,7 +123,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
 
     // Only a definition of several statements can have a comment.
     let commented = holders.iter().filter(|holder| holder.statements.len() > 1).map(|holder| holder.id);
-    let comments = rows_in::<Comment>(snapshot, commented)?;
+    let comments = rows_in::<Comment>(snapshot, commented.filter(|id| snapshot.definition_of(*id).is_ok()))?;
     descriptions
         .extend(comments.iter().map(|comment| Description { subject: comment.subject, text: comment.text.clone() }));
 
@@ -151,6 +147,9 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         );
     }
 
+    if snapshot.initial_schema().is_none() {
+        descriptions.retain(|description| description.subject.oid != oids::PUBLIC_NAMESPACE);
+    }
     descriptions.retain(|description| !description.text.is_empty());
     Ok(descriptions)
 }

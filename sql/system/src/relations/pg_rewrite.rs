@@ -22,7 +22,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("ev_type", text("1")),
             ("ev_enabled", text("O")),
             ("is_instead", truth(true)),
-            ("ev_action", text(query_tree(&snapshot.origins_of(view.id)?))),
+            ("ev_action", text(query_tree(&snapshot.origins_of(view.id).unwrap_or_default()))),
             ("ev_qual", text("<>")),
         ]);
     }

@@ -126,6 +126,7 @@ impl ObjectIdMap {
             AnnotationKind::FormerIndexChild,
             AnnotationKind::IncompleteIndex,
             AnnotationKind::InheritedIndex,
+            AnnotationKind::Reference,
             AnnotationKind::RuleState,
         ] {
             table.family.renumber_annotations(kind, |part| self.id(part));

@@ -203,7 +203,29 @@ impl TransactionAccess<'_> {
                 let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
                 self.lock_table_by_id(id, &name, mode, &lock_request).await?;
             }
+            if self.catalog.current_version() == snapshot.version {
+                return Ok(());
+            }
         }
+    }
+
+    /// Locks the relations that a statement's definitions name, until the transaction ends.
+    ///
+    /// Returns `false` if another transaction has changed anything that they name since the statement began. By then
+    /// this node's catalog includes that change, so the caller can retry the statement at once.
+    pub(crate) async fn lock_references(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+        let earlier = self.ensure_open()?.pending.clone();
+        let references = &pending.changes.base.references;
+        let ids = references.required_since(earlier.as_ref().map(|earlier| &earlier.changes.base.references));
+
+        let lock_request = self.settings.table_lock_request(tag);
+        for (id, mode) in ddl::locks::of_references(&pending.catalog, ids.iter().copied()) {
+            let name = pending.catalog.by_id(id).map_or("", |table| table.name.as_str());
+            self.lock_table_by_id(id, name, mode, &lock_request).await?;
+        }
+
+        let newest = self.catalog.of(self.backend.database.id);
+        Ok(ids.iter().all(|id| references.holds_in(&newest, *id)))
     }
 
     /// Locks what a statement has changed and no table lock covers, until the transaction ends: ownership and privilege

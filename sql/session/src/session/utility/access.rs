@@ -80,7 +80,7 @@ impl Session {
 
         let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
         self.run_schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
-        if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() != (name == "public") {
+        if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() {
             return Ok(());
         }
 

@@ -208,6 +208,7 @@ impl Session {
         // were.
         let open = self.ensure_open_transaction()?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+        pending.rebase(&base);
         // The statement may create a temporary object, so the search path must include the temporary schema.
         let may_create = true;
         let searched = self.view().search_path_and_role(&pending.catalog, may_create);
@@ -239,8 +240,15 @@ impl Session {
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
 
-        // If another transaction has changed the same objects meanwhile, this attempt worked on stale definitions.
-        if !self.transaction().lock_catalog_records(&pending, tag).boxed().await? {
+        let fence = Arc::clone(&self.transaction.fence);
+        let is_locked = |id: u32| !locks_late && fence.held(id).cover(Mode::AccessExclusive);
+        ddl::references::record(&base, &before, &mut pending, is_locked)?;
+
+        // If another transaction has changed the same objects meanwhile, or those that the new definitions name, this
+        // attempt worked on stale definitions.
+        if !self.transaction().lock_references(&pending, tag).boxed().await?
+            || !self.transaction().lock_catalog_records(&pending, tag).boxed().await?
+        {
             self.transaction().discard_schema_changes(pending, &before)?;
             return Ok(None);
         }
@@ -440,10 +448,9 @@ impl TransactionAccess<'_> {
                     .await?;
             }
             SchemaStatement::Access(AccessChange::Policy(statement)) => {
-                let table = |catalog: &CatalogSnapshot| {
-                    Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
-                };
-                self.lock_tables_until_stable("a policy", table).await?;
+                let session_snapshot = self.view().session_snapshot();
+                let tables = |catalog: &CatalogSnapshot| policy::locks(catalog, statement, &session_snapshot);
+                self.lock_tables_until_stable("a policy", tables).await?;
             }
             SchemaStatement::Publication(statement) => {
                 self.lock_tables_until_stable(statement.tag(), |catalog| publication::locks(statement, catalog))
@@ -459,7 +466,10 @@ impl TransactionAccess<'_> {
                 self.lock_tables_until_stable(sql, tables).await?;
             }
             SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
-                self.lock_tables_until_stable(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+                let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+                let session_snapshot = pg::SessionSnapshot { check_bodies, ..self.view().session_snapshot() };
+                let tables = |catalog: &CatalogSnapshot| locks::of_definition(sql, catalog, &session_snapshot);
+                self.lock_tables_until_stable(tag, tables).await?;
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)

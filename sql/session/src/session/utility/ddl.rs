@@ -138,6 +138,7 @@ impl Session {
         single: bool,
     ) -> SqlResult<RunningStatement> {
         self.ensure_open_transaction()?;
+        self.transaction().lock_tables_until_stable(sql, |catalog| ddl::locks::of_likes(create, catalog)).await?;
 
         // Replace each LIKE clause by the columns and constraints that it copies, and collect what must follow the
         // table.

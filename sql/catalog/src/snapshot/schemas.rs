@@ -1,0 +1,47 @@
+//! Looks up schemas. Pure logic, without I/O.
+//!
+//! The *initial schema* is the one that a new database has as `public`, with the oid 2200. It has no descriptor until
+//! it is renamed or dropped. A schema that is created later is an ordinary one, even if it is named `public`.
+
+use pg::ObjectKind;
+
+use super::directory::DirectoryKey;
+use crate::{CatalogSnapshot, Object, database, name::PUBLIC_SCHEMA};
+
+/// Returns the name of the initial schema, whose record is `record`; `None` if it was dropped.
+fn initial_schema_name(record: Option<&Object>) -> Option<&str> {
+    let Some(record) = record else { return Some(PUBLIC_SCHEMA) };
+    Some(record.name.as_str()).filter(|name| !name.is_empty())
+}
+
+impl CatalogSnapshot {
+    /// Looks up a schema that CREATE SCHEMA has made.
+    pub fn schema(&self, name: &str) -> Option<&Object> {
+        self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_initial_schema())
+    }
+
+    /// Returns true if the initial schema, or one that CREATE SCHEMA has made, has this name.
+    pub fn has_schema(&self, name: &str) -> bool {
+        self.initial_schema() == Some(name) || self.schema(name).is_some()
+    }
+
+    /// Returns the present name of the initial schema; `None` if it was dropped.
+    pub fn initial_schema(&self) -> Option<&str> {
+        initial_schema_name(self.initial_schema_record())
+    }
+
+    /// Returns the record of the initial schema, if it was ever renamed or dropped.
+    pub fn initial_schema_record(&self) -> Option<&Object> {
+        self.initial_schema_records().find(|record| record.schema == record.name)
+    }
+
+    /// Like [`Self::initial_schema`], in the catalog of all databases.
+    pub(crate) fn initial_schema_of(&self, database: u32) -> Option<&str> {
+        let mut records = self.initial_schema_records();
+        initial_schema_name(records.find(|record| database::own(database, &record.schema).is_some()))
+    }
+
+    fn initial_schema_records(&self) -> impl Iterator<Item = &Object> {
+        self.directory.ids_for_key(DirectoryKey::InitialSchema).filter_map(|id| self.object(id))
+    }
+}

@@ -1,0 +1,119 @@
+//! Records what a statement's definitions name, and which objects it changes under their dependents. The session locks
+//! the relations among the former, and the commit compares all ([`catalog::dependency::references`]). Pure logic,
+//! without I/O.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor, Table, TableDescriptor, dependency::references::Signature, error::SqlResult,
+    oids,
+};
+
+use crate::PendingDdl;
+
+impl PendingDdl {
+    /// Records that a new definition names the tables, sequences or objects with these ids. Those that the transaction
+    /// has created or changed are left out, because the commit compares their versions anyway.
+    pub(crate) fn require(&mut self, ids: impl IntoIterator<Item = u32>) {
+        for id in ids {
+            let holder = self.catalog.table_with(oids::of(id)).map_or(id, |table| table.id);
+            let is_own = self.changes.expected.contains_key(&holder)
+                || self.created_tables.contains(&holder)
+                || self.created_objects.contains(&id)
+                || self.changes.put_sequences.iter().any(|sequence| sequence.id == id);
+            if !is_own {
+                self.changes.base.references.require(&self.catalog, id);
+            }
+        }
+    }
+
+    /// Records that something is created in, or moved to, the schema with this name.
+    pub(crate) fn require_schema(&mut self, name: &str) {
+        if self.catalog.initial_schema() == Some(name) {
+            self.changes.base.references.require_initial_schema(&self.catalog);
+        }
+        let schema = self.catalog.schema(name).map(|schema| schema.id);
+        self.require(schema);
+    }
+
+    /// Records what an object names and its version in the catalog does not. Call it before the object is stored.
+    pub(crate) fn require_new_references(&mut self, object: &ObjectDescriptor) {
+        let old = self.catalog.object(object.id).cloned();
+        if old.as_ref().is_none_or(|old| old.schema != object.schema) {
+            self.require_schema(&object.schema);
+        }
+
+        let is_new = |id: &u32| old.as_ref().is_none_or(|old| old.referenced_ids().all(|old_id| old_id != *id));
+        self.require(object.referenced_ids().filter(is_new));
+    }
+
+    /// Records that the schema with this name is renamed or dropped. Call it before that.
+    pub(crate) fn vacate_schema(&mut self, name: &str) {
+        self.require_schema(name);
+        self.changes.base.references.vacate_schema(&self.catalog, name);
+    }
+}
+
+/// Ends a statement that began with the catalog `before`: stores what its tables name, and records which committed
+/// objects it has changed. `committed` is the catalog on which the transaction's changes lie. `is_locked` tells whether
+/// the transaction has held an ACCESS EXCLUSIVE lock on a relation throughout the statement.
+pub fn record(
+    committed: &CatalogSnapshot,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+    is_locked: impl Fn(u32) -> bool,
+) -> SqlResult<()> {
+    for table in Vec::from_iter(pending.tables_since(before).cloned()) {
+        record_table(pending, before.by_id(table.id), &table)?;
+    }
+
+    for id in changed_ids(before, pending) {
+        if Signature::of(before, id).is_some_and(|old| !old.holds_in(&pending.catalog, id)) {
+            pending.changes.base.references.record_change(committed, id, is_locked(id));
+        }
+    }
+    Ok(())
+}
+
+/// Stores and requires what a new or changed table names. `old` is its descriptor before the statement.
+fn record_table(pending: &mut PendingDdl, old: Option<&Table>, table: &Table) -> SqlResult<()> {
+    let old_ids = BTreeSet::from_iter(old.into_iter().flat_map(|old| old.referenced_ids()));
+    let has_same_texts = old.is_some_and(|old| {
+        old.expressions().eq(table.expressions())
+            && old.expression_indexes == table.expression_indexes
+            && old.named_ids().eq(table.named_ids())
+    });
+    if has_same_texts {
+        pending.require(table.referenced_ids().filter(|id| !old_ids.contains(id)));
+        return Ok(());
+    }
+
+    let named_ids = pending.catalog.ids_named_by(table)?;
+    let mut recorded = TableDescriptor::clone(table);
+    recorded.set_named_ids(&named_ids);
+    pending.require(recorded.referenced_ids().filter(|id| named_ids.contains(id) || !old_ids.contains(id)));
+
+    if !table.named_ids().eq(named_ids) {
+        pending.put(Arc::new(recorded));
+    }
+    Ok(())
+}
+
+/// Returns the ids of the tables, their indexes, the sequences and the objects that have changed or gone since
+/// `before`.
+fn changed_ids(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<u32> {
+    let changes = &pending.changes;
+    let tables = pending.tables_since(before).chain(&changes.dropped);
+    let mut ids = Vec::new();
+    for old in tables.filter_map(|table| before.by_id(table.id)) {
+        ids.push(old.id);
+        ids.extend(oids::indexes(old).filter_map(|(oid, _)| pg::oids::id_of(oid)));
+    }
+
+    let sequences = changes.put_sequences.iter().filter(|new| before.sequence(new.id).is_some_and(|old| old != *new));
+    ids.extend(sequences.map(|sequence| sequence.id));
+    let objects = changes.put_objects.iter().filter(|new| before.object(new.id).is_some_and(|old| old != *new));
+    ids.extend(objects.map(|object| object.id));
+    ids.extend(changes.dropped_sequences.iter().chain(&changes.dropped_objects));
+    ids
+}
