@@ -23,6 +23,8 @@ use crate::{
 const POSITIONS: u64 = 50;
 /// The plan of one in this many queries is examined for the summary.
 const PLAN_SAMPLE_INTERVAL: u64 = 10;
+/// Of the statements without a row, only one in this many is compared, because most faults leave such a result alone.
+const EMPTY_RESULT_INTERVAL: u64 = 4;
 /// The SQLSTATE of a statement timeout.
 const QUERY_CANCELED: &str = "57014";
 
@@ -87,10 +89,13 @@ impl Run<'_> {
             *self.summary.refusals.entry(refusal_message(&expected)).or_default() += 1;
             return Ok(());
         };
+        if rows.is_empty() && !origin.position.is_multiple_of(EMPTY_RESULT_INTERVAL) {
+            return Ok(());
+        }
         self.summary.statements += 1;
         self.summary.empty_results += u64::from(rows.is_empty());
 
-        if origin.position.is_multiple_of(PLAN_SAMPLE_INTERVAL) {
+        if self.summary.statements.is_multiple_of(PLAN_SAMPLE_INTERVAL) {
             self.sample_plan(&statement).await;
         }
 
@@ -126,10 +131,11 @@ impl Run<'_> {
             return;
         }
 
-        // A columnar node that the engine has declined at its start has no operators below it.
+        // A columnar node shows its row plan if the engine has declined the block at its start.
         let plan = self.sessions.plan(Backend::Columns, statement).await;
         self.summary.sampled_plans += 1;
-        self.summary.columnar_plans += u64::from(matches!(&plan[..], [root, _, ..] if root == "Columnar"));
+        let is_declined = plan.iter().any(|line| line.trim() == "Row Plan");
+        self.summary.columnar_plans += u64::from(plan.first().is_some_and(|root| root == "Columnar") && !is_declined);
     }
 
     async fn report(

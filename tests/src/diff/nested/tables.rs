@@ -11,7 +11,7 @@ const COLUMNS: &str = "id int4 NOT NULL, a int4, b int4, c int8 NOT NULL, s text
 /// The greatest `id` of a small table.
 const MAX_ID: u32 = 14;
 /// The shares of the possible ids that a small table can have.
-const DENSITIES: [f64; 12] = [0.0, 0.1, 0.25, 0.25, 0.4, 0.4, 0.5, 0.5, 0.7, 0.7, 0.9, 1.0];
+const DENSITIES: [f64; 14] = [0.0, 0.15, 0.3, 0.3, 0.4, 0.4, 0.5, 0.5, 0.7, 0.7, 0.8, 0.9, 1.0, 1.0];
 /// The shares of NULLs that a column can have. NOT IN finds rows only if there are none.
 const NULL_SHARES: [f64; 4] = [0.0, 0.15, 0.25, 0.5];
 

@@ -2,14 +2,13 @@
 
 use rand::seq::SliceRandom;
 
-use super::{Feature, Generator, Operand, Outer, Query, Scope, ValueType, WithQuery, conjunction, optional};
+use super::{Feature, Generator, Operand, Outer, Query, Role, Scope, ValueType, WithQuery, conjunction, optional};
 use crate::diff::tree::{Sort, Tree};
 
-const SET_OPERATIONS: [&str; 9] =
-    ["UNION ALL", "UNION ALL", "UNION ALL", "UNION", "UNION", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"];
+const SET_OPERATIONS: [&str; 7] = ["UNION ALL", "UNION ALL", "UNION ALL", "UNION", "UNION", "INTERSECT", "EXCEPT"];
+const RARE_SET_OPERATIONS: [&str; 2] = ["INTERSECT ALL", "EXCEPT ALL"];
 const DIRECTIONS: [&str; 8] = ["", "", "", "", " DESC", " DESC", " NULLS FIRST", " DESC NULLS LAST"];
-const LIMITS: [&str; 12] = [
-    " LIMIT 0",
+const LIMITS: [&str; 11] = [
     " LIMIT 1",
     " LIMIT 1",
     " LIMIT 2",
@@ -64,6 +63,7 @@ impl Generator<'_> {
 
     fn with_query(&mut self, types: &[ValueType], outer: &Outer) -> Query {
         let is_outermost = std::mem::take(&mut self.is_outermost);
+        self.blocks += 1;
         let name = self.alias("cte");
         let inner_types = self.column_types();
         let inner_outer = self.through_block(outer);
@@ -93,7 +93,9 @@ impl Generator<'_> {
             order = Some(Tree::form(Sort::Order, &format!(" ORDER BY {}{{}}", keys.join(", ")), [limit]));
         }
 
-        let template = format!("({{}}) {} ({{}}){{}}", self.pick(&SET_OPERATIONS));
+        let operations: &[&str] =
+            if self.uses(Feature::RareForms, 80) { &RARE_SET_OPERATIONS } else { &SET_OPERATIONS };
+        let template = format!("({{}}) {} ({{}}){{}}", self.pick(operations));
         let tree = Tree::form(Sort::Query, &template, [left.tree, right.tree, optional(order)]);
         Query { tree, rows: left.rows + right.rows }
     }
@@ -160,7 +162,8 @@ impl Generator<'_> {
             } else if !items.is_empty() && self.uses(Feature::Constants, 45) {
                 self.literal(value_type)
             } else {
-                self.value(value_type, scope)
+                let operands = self.prefer(Role::Payload, 25, &scope.operands);
+                self.value(value_type, &Scope { operands, ..scope.clone() })
             });
         }
         items
@@ -175,7 +178,7 @@ impl Generator<'_> {
                 conditions.push(self.join_condition(&scope.operands, &scope.outer.columns));
             }
         }
-        if self.chance(25) {
+        if self.chance(20) {
             conditions.push(self.condition(scope, 1));
         }
         while self.nests(Feature::WhereSubqueries, if conditions.is_empty() { 65 } else { 35 }) {
@@ -190,7 +193,10 @@ impl Generator<'_> {
         let mut group_by = None;
         if has_keys {
             for _ in 0..self.pick(&[1, 1, 1, 2, 2, 3]) {
-                scope.operands.push(self.grouping_key(input));
+                let key = self.grouping_key(input);
+                if scope.operands.iter().all(|other| other.tree.sql(0) != key.tree.sql(0)) {
+                    scope.operands.push(key);
+                }
             }
             scope.rows = input.rows;
 
@@ -207,12 +213,12 @@ impl Generator<'_> {
         if !has_keys || self.chance(75) {
             for value_type in [ValueType::Integer, self.value_type()] {
                 let tree = self.aggregate(value_type, input);
-                scope.operands.push(Operand { tree, value_type, is_column: false });
+                scope.operands.push(Operand { tree, value_type, role: Role::Expression });
             }
         }
 
         let mut conditions = Vec::new();
-        if self.chance(30) {
+        if self.chance(if input.outer.columns.is_empty() { 20 } else { 45 }) {
             conditions.push(self.condition(&scope, 1));
         }
         if self.nests(Feature::HavingSubqueries, 70) {
@@ -228,7 +234,7 @@ impl Generator<'_> {
             return column;
         }
         let text = self.pick(&["({} % 3)", "coalesce({}, 0)", "(- {})"]).replace("{}", &column.tree.sql(0));
-        Operand { tree: Tree::text(Sort::Value, text), value_type: ValueType::Integer, is_column: false }
+        Operand { tree: Tree::text(Sort::Value, text), value_type: ValueType::Integer, role: Role::Expression }
     }
 
     /// Generates the DISTINCT clause, and ORDER BY with its limits, for a select list of `width` columns.
@@ -266,14 +272,21 @@ impl Generator<'_> {
     }
 
     fn is_sorted(&mut self, is_outermost: bool) -> bool {
-        if is_outermost { self.chance(70) } else { self.uses(Feature::InnerLimits, 60) }
+        if !is_outermost {
+            return self.uses(Feature::InnerLimits, 60);
+        }
+
+        // The columnar engine declines a statement that shows the client the order of a window or of UNION ALL.
+        let implies_order = self.has(Feature::Windows) || self.has(Feature::SetOperations);
+        self.chance(if implies_order { 95 } else { 60 })
     }
 
     fn limit(&mut self) -> Tree {
         if self.chance(40) {
             return optional(None);
         }
-        optional(Some(Tree::from(self.pick(&LIMITS))))
+        let limit = if self.chance(2) { " LIMIT 0" } else { self.pick(&LIMITS) };
+        optional(Some(Tree::from(limit)))
     }
 
     /// Returns sort keys that name each of `width` output columns by its position.
@@ -294,7 +307,7 @@ impl Generator<'_> {
     pub(super) fn sort_keys(&mut self, scope: &Scope, last_keys: &[String]) -> Tree {
         let mut first_keys = Vec::new();
         for _ in 0..self.pick(&[0, 0, 1, 1, 2]) {
-            let operand = self.pick(&scope.operands);
+            let operand = self.visible_operand(scope);
             let template = format!("{{}}{}, ", self.pick(&DIRECTIONS));
             first_keys.push(Tree::form(Sort::Part, &template, [operand.tree]));
         }

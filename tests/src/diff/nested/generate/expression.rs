@@ -3,7 +3,7 @@
 //! The operators are few, and chosen by what an optimiser infers from them: whether they keep an order, and whether they
 //! turn NULL into a value. None of them fails.
 
-use super::{Feature, Generator, Operand, Outer, Scope, ValueType, optional};
+use super::{Feature, Generator, Operand, Outer, Role, Scope, ValueType, optional};
 use crate::diff::{
     nested::tables::{NUMERICS, TEXTS},
     tree::{Sort, Tree},
@@ -168,12 +168,14 @@ impl Generator<'_> {
     }
 
     fn comparison_of(&mut self, template: &str, left: &[Operand], right: &[Operand]) -> Tree {
+        let left = self.prefer(Role::Column, 80, left);
+        let right = self.prefer(Role::Column, 80, right);
         let mut value_type = self.value_type();
-        if ![left, right].iter().all(|side| side.iter().any(|operand| operand.value_type == value_type)) {
+        if ![&left, &right].iter().all(|side| side.iter().any(|operand| operand.value_type == value_type)) {
             value_type = ValueType::Integer;
         }
 
-        let mut sides = [self.operand_or_literal(value_type, left), self.operand_or_literal(value_type, right)];
+        let mut sides = [self.operand_or_literal(value_type, &left), self.operand_or_literal(value_type, &right)];
         if value_type == ValueType::Integer && self.chance(10) {
             let at = self.below(2);
             let operator = self.pick(&["({} + 1)", "({} % 3)", "coalesce({}, 0)"]);
@@ -186,8 +188,12 @@ impl Generator<'_> {
     pub(super) fn aggregate(&mut self, value_type: ValueType, input: &Scope) -> Tree {
         // An aggregate over outer columns alone would belong to the outer query.
         let input = Scope { outer: Outer { columns: Vec::new(), loops: input.outer.loops }, ..input.clone() };
-        let modifier = if self.chance(12) { "DISTINCT " } else { "" };
-        let call = self.aggregate_call(value_type, modifier, &input);
+        let call = if value_type == ValueType::Integer && self.chance(8) {
+            Tree::form(Sort::Value, "count(DISTINCT {})", [self.value(value_type, &input)])
+        } else {
+            let modifier = if self.uses(Feature::RareForms, 40) { "DISTINCT " } else { "" };
+            self.aggregate_call(value_type, modifier, &input)
+        };
         if self.chance(90) {
             return call;
         }
@@ -204,8 +210,12 @@ impl Generator<'_> {
         Tree::form(Sort::Value, &format!("{name}({modifier}{{}})"), [self.value(argument_type, input)])
     }
 
-    /// Generates a call of a window function over the rows of `scope`.
+    /// Generates a call of a window function over the rows of `scope`. Those of numerics and booleans are rare forms.
     pub(super) fn window(&mut self, value_type: ValueType, scope: &Scope) -> Tree {
+        if value_type != ValueType::Integer && value_type != ValueType::Text && !self.has(Feature::RareForms) {
+            return self.value(value_type, scope);
+        }
+
         let mut partition = None;
         if self.chance(45) {
             partition = Some(Tree::form(Sort::Part, "PARTITION BY {}", [self.pick(&scope.operands).tree]));

@@ -1,6 +1,6 @@
 //! FROM clauses: tables, subqueries, and trees of joins.
 
-use super::{Feature, Generator, Operand, Outer, Scope, ValueType, block::column_names};
+use super::{Feature, Generator, Operand, Outer, Role, Scope, ValueType, block::column_names};
 use crate::diff::{
     nested::tables::{LARGE_ROWS, LARGE_TABLE},
     tree::{Sort, Tree},
@@ -54,10 +54,10 @@ impl Generator<'_> {
             conditions.push(self.join_condition(&left.operands, &right.operands));
         }
 
-        if self.chance(10) {
+        if self.chance(6) {
             conditions.push(self.join_condition(&left.operands, &right.operands));
         }
-        if self.chance(15) {
+        if self.chance(12) {
             conditions.push(self.condition(&scope, 1));
         }
         if self.nests(Feature::OnSubqueries, 70) {
@@ -120,13 +120,13 @@ impl Generator<'_> {
     /// same one.
     fn table(&mut self, name: &str, rows: f64, outer: &Outer) -> (Tree, Scope) {
         let alias = self.alias(name);
-        let mut operands = vec![Operand::column(&alias, "id", ValueType::Integer)];
+        let mut operands = vec![Operand::column(&alias, "id", ValueType::Integer, Role::Column)];
         for column in self.pick(&["a", "a", "b", "b", "a b", "a c", "b c"]).split(' ') {
-            operands.push(Operand::column(&alias, column, ValueType::Integer));
+            operands.push(Operand::column(&alias, column, ValueType::Integer, Role::Column));
         }
         for (column, value_type) in [("s", ValueType::Text), ("n", ValueType::Numeric), ("f", ValueType::Boolean)] {
             if self.other_types.contains(&value_type) {
-                operands.push(Operand::column(&alias, column, value_type));
+                operands.push(Operand::column(&alias, column, value_type, Role::Column));
             }
         }
 
@@ -145,14 +145,18 @@ impl Generator<'_> {
 
     /// Returns what a correlated subquery knows of `scope`, over whose rows it runs.
     pub(super) fn seen_from_subquery(&mut self, scope: &Scope) -> Outer {
-        let mut columns = Vec::from_iter(scope.operands.iter().filter(|operand| operand.is_column).cloned());
+        let mut columns =
+            Vec::from_iter(scope.operands.iter().filter(|operand| operand.role != Role::Expression).cloned());
         columns.extend(self.through_block(&scope.outer).columns);
         Outer { columns, loops: scope.outer.loops * scope.rows.max(1.0) }
     }
 }
 
 fn subquery_scope(alias: &str, types: &[ValueType], rows: f64, outer: &Outer) -> Scope {
-    let names = column_names(types.len());
-    let operands = names.iter().zip(types).map(|(name, &value_type)| Operand::column(alias, name, value_type));
-    Scope { operands: operands.collect(), key: None, rows, outer: outer.clone() }
+    let mut operands = Vec::new();
+    for (name, &value_type) in column_names(types.len()).iter().zip(types) {
+        let role = if operands.is_empty() { Role::Column } else { Role::Payload };
+        operands.push(Operand::column(alias, name, value_type, role));
+    }
+    Scope { operands, key: None, rows, outer: outer.clone() }
 }

@@ -85,29 +85,32 @@ enum Feature {
     DeepCorrelation,
     /// References to an outer query in any expression, not only in a comparison of WHERE.
     OuterOperands,
+    /// Aggregates, frames and set operations that few applications use.
+    RareForms,
 }
 
 /// Each feature, with the percentage of the statements that may use it.
-const FEATURES: [(Feature, u32); 19] = [
+const FEATURES: [(Feature, u32); 20] = [
     (Feature::DerivedTables, 75),
-    (Feature::Lateral, 8),
-    (Feature::With, 15),
-    (Feature::SetOperations, 20),
+    (Feature::Lateral, 5),
+    (Feature::With, 12),
+    (Feature::SetOperations, 15),
     (Feature::ComputedRows, 15),
-    (Feature::LargeTable, 5),
+    (Feature::LargeTable, 4),
     (Feature::Grouping, 65),
-    (Feature::GroupingSets, 6),
+    (Feature::GroupingSets, 3),
     (Feature::Windows, 35),
     (Feature::Distinct, 30),
-    (Feature::InnerLimits, 30),
+    (Feature::InnerLimits, 18),
     (Feature::Constants, 50),
     (Feature::WhereSubqueries, 40),
     (Feature::SelectSubqueries, 12),
-    (Feature::OnSubqueries, 8),
+    (Feature::OnSubqueries, 6),
     (Feature::HavingSubqueries, 15),
-    (Feature::SubqueryOperands, 25),
-    (Feature::DeepCorrelation, 25),
-    (Feature::OuterOperands, 20),
+    (Feature::SubqueryOperands, 20),
+    (Feature::DeepCorrelation, 20),
+    (Feature::OuterOperands, 15),
+    (Feature::RareForms, 8),
 ];
 
 /// A set of SQL types that can be compared with each other.
@@ -125,13 +128,23 @@ enum ValueType {
 struct Operand {
     tree: Tree,
     value_type: ValueType,
-    /// Whether it is a column. Only those can be used inside a subquery.
-    is_column: bool,
+    role: Role,
+}
+
+/// What an operand is, which decides where it is used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// A column of a table, or the first of a subquery. Joins prefer these, because their values often match.
+    Column,
+    /// Another column of a subquery. ORDER BY and select lists prefer these, or the optimiser would often prune them.
+    Payload,
+    /// An aggregate or a computed grouping key. A subquery cannot refer to it.
+    Expression,
 }
 
 impl Operand {
-    fn column(alias: &str, name: &str, value_type: ValueType) -> Operand {
-        Operand { tree: Tree::text(Sort::Value, format!("{alias}.{name}")), value_type, is_column: true }
+    fn column(alias: &str, name: &str, value_type: ValueType, role: Role) -> Operand {
+        Operand { tree: Tree::text(Sort::Value, format!("{alias}.{name}")), value_type, role }
     }
 }
 
@@ -272,6 +285,18 @@ impl<'a> Generator<'a> {
         }
         let at = self.below(self.other_types.len());
         self.other_types[at]
+    }
+
+    /// Picks an operand of `scope` that is to reach the result or decide its order.
+    fn visible_operand(&mut self, scope: &Scope) -> Operand {
+        let candidates = self.prefer(Role::Payload, 50, &scope.operands);
+        self.pick(&candidates)
+    }
+
+    /// In `percentage` of 100 calls, returns those of `operands` that have `role`, if there are any. Else returns all.
+    fn prefer(&mut self, role: Role, percentage: u32, operands: &[Operand]) -> Vec<Operand> {
+        let preferred = Vec::from_iter(operands.iter().filter(|operand| operand.role == role).cloned());
+        if !preferred.is_empty() && self.chance(percentage) { preferred } else { operands.to_vec() }
     }
 
     /// Chooses the columns of a query. The first is an integer, so that any two relations can be joined.

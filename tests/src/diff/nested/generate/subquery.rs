@@ -3,17 +3,8 @@
 use super::{Feature, Generator, Outer, Scope, ValueType, block::Shape, expression::COMPARISONS};
 use crate::diff::tree::{Sort, Tree};
 
-/// The forms of EXISTS. A limit without an order is a part of the form, so that shrinking cannot expose its rows.
-const EXISTS_FORMS: [&str; 8] = [
-    "EXISTS ({})",
-    "EXISTS ({})",
-    "EXISTS ({})",
-    "NOT EXISTS ({})",
-    "NOT EXISTS ({})",
-    "NOT EXISTS ({})",
-    "EXISTS (SELECT FROM ({}) e LIMIT 1)",
-    "EXISTS (SELECT FROM ({}) e OFFSET 1)",
-];
+/// EXISTS with a limit and no order. The limit is a part of the form, so that shrinking cannot expose its rows.
+const LIMITED_EXISTS: [&str; 2] = ["EXISTS (SELECT FROM ({}) e LIMIT 1)", "EXISTS (SELECT FROM ({}) e OFFSET 1)"];
 
 impl Generator<'_> {
     /// Generates a condition with a subquery.
@@ -56,7 +47,12 @@ impl Generator<'_> {
 
         let test = match self.below(20) {
             0..7 => {
-                let form = self.pick(&EXISTS_FORMS);
+                let forms = if self.uses(Feature::InnerLimits, 40) {
+                    LIMITED_EXISTS
+                } else {
+                    ["EXISTS ({})", "NOT EXISTS ({})"]
+                };
+                let form = self.pick(&forms);
                 return Tree::form(Sort::Value, form, [self.query(&types, &outer).tree]);
             }
             7..11 => {
