@@ -38,7 +38,8 @@ struct Arguments {
     replay: Option<String>,
     programs: ProgramArguments,
     is_nested: bool,
-    nested: nested::Options,
+    backends: Vec<Backend>,
+    max_shrunk: usize,
     only_prints: bool,
 }
 
@@ -91,8 +92,10 @@ async fn run_nested(arguments: &Arguments) -> anyhow::Result<bool> {
         return Ok(false);
     }
 
-    let summary =
-        nested::compare_nested(&arguments.settings, &arguments.nested, &|script| println!("{script}")).await?;
+    let Settings { seeds, statements, position } = arguments.settings.clone();
+    let backends = arguments.backends.clone();
+    let options = nested::Options { backends, max_shrunk: arguments.max_shrunk, statements, position };
+    let summary = nested::compare_nested(seeds, &options, &|script| println!("{script}")).await?;
     for line in summary.to_string().lines() {
         println!("-- {line}");
     }
@@ -143,10 +146,8 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
         replay: None,
         programs: ProgramArguments::default(),
         is_nested: false,
-        nested: nested::Options {
-            backends: vec![Backend::Postgres, Backend::Rows, Backend::Columns, Backend::Distributed],
-            max_shrunk: 10,
-        },
+        backends: vec![Backend::Postgres, Backend::Rows, Backend::Columns, Backend::Distributed],
+        max_shrunk: 10,
         only_prints: false,
     };
 
@@ -174,8 +175,8 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--no-integrity-check" => parsed.programs.skips_integrity_check = true,
             "--print" => parsed.only_prints = true,
             "--nested" => parsed.is_nested = true,
-            "--backends" => parsed.nested.backends = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
-            "--shrink" => parsed.nested.max_shrunk = number(value()?)? as usize,
+            "--backends" => parsed.backends = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
+            "--shrink" => parsed.max_shrunk = number(value()?)? as usize,
             _ => return Err(format!("no option is called {name}")),
         }
     }

@@ -4,13 +4,51 @@
 use std::ops::Range;
 
 use tests::{
-    diff::{Report, Settings, Subject, compare_random, compare_scripts, program},
+    diff::{
+        Report, Settings, Subject, compare_random, compare_scripts,
+        nested::{self, Backend},
+        program,
+    },
     source,
 };
 
 async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report {
     let settings = Settings { seeds, statements, position: None };
     compare_random(&settings, subject, 2, &|_| {}).await.expect("both servers go on")
+}
+
+/// Runs the nested statements of `seeds`, and asserts that all are valid and that none differs.
+async fn compare_nested(seeds: impl Iterator<Item = u64>, backends: &[Backend]) -> nested::Summary {
+    let options = nested::Options { backends: backends.to_vec(), max_shrunk: 1, statements: u64::MAX, position: None };
+    let summary = nested::compare_nested(seeds, &options, &|_| {}).await.expect("the tables are filled");
+    assert!(summary.failures.is_empty(), "{}\n{summary}", summary.failures.join("\n"));
+    assert!(summary.refusals.is_empty(), "every statement is valid: {summary}");
+    summary
+}
+
+/// With DataFusion's default rules, seed 2 has a limit that passes a window, 10 and 11 have correlated aggregates that
+/// lose rows, and 21 has a sort key that is dropped after an outer join.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_columnar_engine_answers_nested_statements_like_the_row_executor() {
+    let summary = compare_nested([1, 2, 3, 10, 11, 21].into_iter(), &[Backend::Rows, Backend::Columns]).await;
+    assert!(summary.columnar_plans > summary.sampled_plans / 3, "the engine runs many of them as a whole: {summary}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distributed_plans_answer_nested_statements_like_the_row_executor() {
+    compare_nested(21..22, &[Backend::Rows, Backend::Distributed]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
+async fn the_row_executor_answers_nested_statements_like_postgresql() {
+    compare_nested(1..21, &[Backend::Postgres, Backend::Rows]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
+async fn every_nested_answer_is_certain() {
+    compare_nested(1..61, &[Backend::Postgres, Backend::Control]).await;
 }
 
 /// A short run that checks only for wrong rows. `./dev compat diff` uses other seeds, and also fails on unexpected errors.

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     diff::{
-        Settings,
         answer::{Answer, Class, outline},
         distribution::split_statement,
         report::Origin,
@@ -35,22 +34,30 @@ pub struct Options {
     pub backends: Vec<Backend>,
     /// The number of differences that are shrunk. Later ones are reported as they were generated.
     pub max_shrunk: usize,
+    /// The run ends after this many statements have been compared.
+    pub statements: u64,
+    /// If set, only the statement with this number runs for each seed, to replay a reported difference.
+    pub position: Option<u64>,
 }
 
 /// Compares nested statements. Calls `on_finding` with the report of each difference as soon as it is found. Fails if a
 /// server cannot create or fill the tables.
-pub async fn compare_nested(settings: &Settings, options: &Options, on_finding: &dyn Fn(&str)) -> Result<Summary> {
+pub async fn compare_nested(
+    seeds: impl Iterator<Item = u64>,
+    options: &Options,
+    on_finding: &dyn Fn(&str),
+) -> Result<Summary> {
     ensure!(options.backends.len() > 1, "a comparison needs two backends");
     let sessions = Sessions::start(&options.backends).await?;
     let mut run = Run { sessions, options, on_finding, summary: Summary::default(), reports: 0 };
 
-    for seed in settings.seeds.clone() {
+    for seed in seeds {
         let tables = Table::all_of_seed(seed);
         run.sessions.fill(&tables).await?;
 
-        for position in (0..POSITIONS).filter(|position| settings.position.is_none_or(|only| only == *position)) {
+        for position in (0..POSITIONS).filter(|position| options.position.is_none_or(|only| only == *position)) {
             run.test(&tables, Origin { seed, position }).await?;
-            if run.summary.statements >= settings.statements {
+            if run.summary.statements >= options.statements {
                 return Ok(run.summary);
             }
         }
