@@ -16,6 +16,7 @@ mod gc;
 mod large;
 mod memory;
 mod metrics;
+mod migrations;
 mod observability;
 mod observed;
 mod overload;
