@@ -1,4 +1,4 @@
--- Rows, index entries and statistics follow a renamed enum label, wherever it is inside a value.
+-- Rows and index entries follow a renamed enum label, wherever it is inside a value.
 CREATE TYPE mood AS ENUM ('sad', 'ok', 'glad');
 CREATE DOMAIN temper AS mood;
 CREATE TYPE moods AS RANGE (subtype = mood, multirange_type_name = many_moods);
