@@ -11,8 +11,10 @@ ALTER TABLE t ALTER id TYPE numeric;
 SELECT sum(id), sum(d) FROM t;
 RESET flaredb.columnar;
 SELECT * FROM t ORDER BY id;
+\set VERBOSITY terse
 INSERT INTO t VALUES (1.500);
 INSERT INTO t VALUES (2, 1e2);
+\set VERBOSITY default
 INSERT INTO t (id, u, v) VALUES (1e40, 'Infinity', 1.000), ('-Infinity', -1e-40, 1e-45), (0.001, 0.0010, -1e39),
     (99999999999999999999999999999999999999, 1.23456789012345678901234567890123456780, 0.0);
 SET enable_seqscan = off;
