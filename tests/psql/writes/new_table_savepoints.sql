@@ -53,9 +53,12 @@ COPY t FROM STDIN;
 INSERT INTO t SELECT g, g, g FROM generate_series(4, 9000) g;
 SELECT count(*) FROM t;
 ROLLBACK TO a;
+-- FlareDB finds the duplicates of a batch together, so the context does not name the line.
+\set SHOW_CONTEXT never
 COPY t FROM STDIN;
 3	1	3
 \.
+\set SHOW_CONTEXT errors
 ROLLBACK TO a;
 RELEASE a;
 SAVEPOINT a;
