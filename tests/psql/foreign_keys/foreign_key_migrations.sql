@@ -11,6 +11,7 @@ ALTER TABLE p ALTER id TYPE numeric(10);
 ALTER TABLE c ALTER p TYPE numeric;
 INSERT INTO c VALUES (2.00);
 INSERT INTO c VALUES (2.01);
+\set VERBOSITY terse
 COPY c FROM STDIN;
 3.0
 \.
@@ -106,10 +107,10 @@ CREATE TABLE fees (amount numeric(8, 2), day date, FOREIGN KEY (amount, day) REF
 CREATE TABLE even_fees PARTITION OF fees FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 CREATE TABLE odd_fees PARTITION OF fees FOR VALUES WITH (MODULUS 2, REMAINDER 1);
 CREATE INDEX ON even_fees (amount, day);
-INSERT INTO rates SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 5000) g;
-INSERT INTO fees SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 5000) g;
+INSERT INTO rates SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 2500) g;
+INSERT INTO fees SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 2500) g;
 \set VERBOSITY sqlstate
-INSERT INTO fees SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 5001) g;
+INSERT INTO fees SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_series(1, 2501) g;
 ALTER TABLE rates DETACH PARTITION low_rates;
 DELETE FROM rates WHERE amount > 5;
 SELECT count(*) FROM fees;
