@@ -105,11 +105,11 @@ async fn schema_changes_see_each_row_of_a_large_table() {
         WHERE state = 'succeeded' AND done = 9000 AND kind <> 'statistics'";
     assert_eq!(rows(&client, jobs).await, "validation, index build, table rewrite");
 
-    // Wider columns and a renamed label add no second rewrite.
+    // Wider columns and a renamed label add no second rewrite, although the table is large enough for a job.
     let rewrite_nothing = [
         "CREATE TYPE mood AS ENUM ('sad')",
-        "CREATE TABLE w (id numeric(5,2) PRIMARY KEY, s varchar(3) UNIQUE, m mood)",
-        "INSERT INTO w VALUES (1, 'a', 'sad')",
+        "CREATE TABLE w (id numeric(6,2) PRIMARY KEY, s varchar(4) UNIQUE, m mood)",
+        "INSERT INTO w SELECT g, g, 'sad' FROM generate_series(1, 5000) g",
         "ALTER TABLE w ALTER id TYPE numeric, ALTER s TYPE text USING s::text",
         "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'",
     ];
