@@ -247,10 +247,10 @@ impl PgFunction {
         let mut keys = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
         let mut key = Vec::new();
         let type_oid = self.result_type.pg_type.oid();
-        let has_short_key = pg::keys::has(type_oid);
+        let uses_stored_key = pg::eval::has_stored_sort_key(type_oid) && !pg::keys::has(type_oid);
         for value in values_of(&column, self.result_type)? {
             key.clear();
-            if has_short_key {
+            if !uses_stored_key {
                 pg::keys::write(type_oid, &value, &mut key)?;
             } else if !value.is_null() {
                 key = pg::eval::stored_sort_key(type_oid, &value)?;
