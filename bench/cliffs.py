@@ -174,9 +174,10 @@ REPORTS = {
     "last order": NO_LATER_ORDER.format(table="orders", test="b.at > a.at"),
     "last order without an index": NO_LATER_ORDER.format(table="plain_orders", test="b.at > a.at"),
     "last order with ties": NO_LATER_ORDER.format(table="plain_orders", test="(b.at, b.id) > (a.at, a.id)"),
-    "no order within an hour": NO_LATER_ORDER.format(table="orders", test="b.at > a.at AND b.at < a.at + '1 hour'"),
+    "no order within an hour": NO_LATER_ORDER.format(table="orders", test="b.at > a.at AND b.at < a.at + '1 hour'")
+    + " AND a.id % 50 = 0",
     "orders within an hour": """SELECT count(*) FROM orders_{rows} a JOIN orders_{rows} b
-        ON b.u = a.u AND b.at > a.at AND b.at < a.at + '1 hour'""",
+        ON b.u = a.u AND b.at > a.at AND b.at < a.at + '1 hour' WHERE a.id % 50 = 0""",
     "orders by day": """SELECT d, count(id) FROM generate_series(date '2025-01-01', date '2025-12-31', '1 day') d
         LEFT JOIN orders_{rows} ON at::date = d GROUP BY d ORDER BY d""",
     "loop over a jsonb array": """DO $$DECLARE a jsonb; s bigint := 0; BEGIN

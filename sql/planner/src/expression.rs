@@ -6,6 +6,7 @@ use pg::{
     Value,
     eval::{self, ColumnId, SortOrder, SubplanId},
     oid,
+    operators::compared_type,
     tree::{self, BoolOp, BoolTest, Expr, ExprKind, FuncForm, Query},
 };
 
@@ -123,8 +124,12 @@ pub(crate) fn returns_set(expr: &Expr) -> bool {
 pub(crate) fn as_equality(condition: &Expr) -> Option<(&Expr, &Expr, SortOrder)> {
     let ExprKind::Func(call) = &condition.kind else { return None };
     let ([left, right], FuncForm::Operator(_)) = (&call.args[..], call.form) else { return None };
-    let order = SortOrder::for_equality(call.oid, left.ty, right.ty).filter(|order| !order.has_anonymous_rows)?;
-    Some((left, right, order))
+    let order = SortOrder::for_equality(call.oid, left.ty, right.ty)?;
+    let has_fixed_fields = || {
+        let left_type = compared_type(left);
+        left_type == compared_type(right) && !SortOrder::ascending(left_type).has_anonymous_rows
+    };
+    (!order.has_anonymous_rows || has_fixed_fields()).then_some((left, right, order))
 }
 
 fn is_strict(function: u32) -> bool {

@@ -270,6 +270,12 @@ pub fn case_folded(expr: &Expr) -> Option<&Expr> {
     base_type::sort_key_operand(expr).filter(|argument| ignores_case(argument.ty))
 }
 
+/// Returns the type of a comparison's operand as written. The sort key of a row with a field of an extension's type is
+/// an anonymous row, but all such keys of one type have the same fields.
+pub fn compared_type(operand: &Expr) -> u32 {
+    crate::catalog::types::base_type(base_type::sort_key_operand(operand).unwrap_or(operand).ty)
+}
+
 /// Returns whether `expr` compares rows by their stored bytes, as `*=` does. That tells apart rows which are equal.
 pub fn compares_record_images(expr: &Expr) -> bool {
     let row_of = |oid: u32| builtin::proc_by_oid(overrides::original_oid(oid));

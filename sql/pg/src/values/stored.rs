@@ -98,10 +98,11 @@ pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
 pub fn decode(type_oid: u32, stored: &[u8]) -> Result<Value> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
 
-    if labels_in(type_oid)? == Labels::Whole {
-        return read_label(stored).map(Value::Oid);
-    }
-    let binary = to_binary(type_oid, stored)?;
+    let binary = match labels_in(type_oid)? {
+        Labels::Nowhere => Cow::Borrowed(stored),
+        Labels::Whole => return read_label(stored).map(Value::Oid),
+        Labels::Inside => Cow::Owned(with_label_names(type_oid, stored)?),
+    };
     DEFAULT_SNAPSHOT.with(|session_snapshot| io::receive(type_oid, -1, &binary, session_snapshot))
 }
 
@@ -110,8 +111,11 @@ pub fn to_binary(type_oid: u32, stored: &[u8]) -> Result<Cow<'_, [u8]>> {
     if labels_in(type_oid)? == Labels::Nowhere {
         return Ok(Cow::Borrowed(stored));
     }
+    with_label_names(type_oid, stored).map(Cow::Owned)
+}
 
+fn with_label_names(type_oid: u32, stored: &[u8]) -> Result<Vec<u8>> {
     let mut binary = Vec::with_capacity(2 * stored.len());
     OidsToNames.convert_value(type_oid, stored, &mut binary, 0)?;
-    Ok(Cow::Owned(binary))
+    Ok(binary)
 }
