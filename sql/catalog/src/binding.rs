@@ -23,6 +23,7 @@ use crate::{
     descriptor::ExpressionIndex,
     error::{SqlError, SqlResult},
     name::quoted,
+    snapshot::schemas::INITIAL_SCHEMA_ID,
 };
 
 /// Where a piece of SQL stands in the definition of a table.
@@ -366,6 +367,9 @@ impl CatalogSnapshot {
             }
         }
 
+        if oids.contains(&pg::oids::PUBLIC) {
+            ids.insert(INITIAL_SCHEMA_ID);
+        }
         ids.extend(oids.into_iter().filter_map(|oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid))));
         ids.remove(&table.id);
         Ok(ids)

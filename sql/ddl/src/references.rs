@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table, TableDescriptor, dependency::references::Signature, error::SqlResult,
-    oids,
+    oids, snapshot::schemas::INITIAL_SCHEMA_ID,
 };
 
 use crate::PendingDdl;
@@ -30,7 +30,7 @@ impl PendingDdl {
     /// Records that something is created in, or moved to, the schema with this name.
     pub(crate) fn require_schema(&mut self, name: &str) {
         if self.catalog.initial_schema() == Some(name) {
-            self.changes.base.references.require_initial_schema(&self.catalog);
+            self.require([INITIAL_SCHEMA_ID]);
         }
         let schema = self.catalog.schema(name).map(|schema| schema.id);
         self.require(schema);
@@ -67,6 +67,9 @@ pub fn record(
         record_table(pending, before.by_id(table.id), &table)?;
     }
 
+    if before.initial_schema() != pending.catalog.initial_schema() {
+        pending.changes.base.references.record_change(committed, INITIAL_SCHEMA_ID, false);
+    }
     for id in changed_ids(before, pending) {
         if Signature::of(before, id).is_some_and(|old| !old.holds_in(&pending.catalog, id)) {
             pending.changes.base.references.record_change(committed, id, is_locked(id));

@@ -11,6 +11,7 @@ CREATE SCHEMA app;
 CREATE VIEW app.v AS SELECT id, twice(id), word = 'A' AS is_a FROM t WHERE m = 'low';
 CREATE VIEW app.place AS SELECT 'public'::regnamespace AS schema;
 CREATE TABLE app.child (id int REFERENCES t, m mood DEFAULT 'high');
+CREATE TABLE app.placed (schema regnamespace DEFAULT 'public');
 INSERT INTO t (word) VALUES ('a');
 
 ALTER SCHEMA public RENAME TO app;
@@ -30,6 +31,7 @@ INSERT INTO old.t (word) VALUES ('b') RETURNING *;
 INSERT INTO app.child VALUES (2) RETURNING *;
 SELECT * FROM app.v ORDER BY id;
 TABLE app.place;
+INSERT INTO app.placed DEFAULT VALUES RETURNING *;
 SELECT pg_get_viewdef('app.v'), pg_get_indexdef('old.trigrams'::regclass), obj_description('old.t'::regclass);
 SELECT extname, extnamespace::regnamespace FROM pg_extension ORDER BY 1;
 CREATE TABLE old.copy (LIKE old.t INCLUDING INDEXES);
@@ -56,6 +58,7 @@ DROP SCHEMA old CASCADE;
 SELECT count(*) FROM pg_namespace WHERE oid = 2200;
 SELECT count(*) FROM pg_description WHERE objoid = 2200 AND classoid = 'pg_namespace'::regclass;
 SELECT relname FROM pg_class WHERE relnamespace = 'app'::regnamespace ORDER BY 1;
+INSERT INTO app.placed DEFAULT VALUES RETURNING *;
 CREATE SCHEMA public;
 CREATE TABLE t (n int);
 \dt

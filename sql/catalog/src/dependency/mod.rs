@@ -151,7 +151,13 @@ impl<'a> Graph<'a> {
         let catalog = self.catalog;
         let mut ids = match catalog.entity(address) {
             None => return,
-            Some(Entity::Schema(name)) => catalog.members_of(name),
+            Some(Entity::Schema(name)) => {
+                let users = match catalog.schema(name) {
+                    Some(schema) => self.possible_dependents(schema.id),
+                    None => catalog.initial_schema_users().collect(),
+                };
+                [catalog.members_of(name), users].concat()
+            }
             Some(Entity::Sequence(sequence)) => self.possible_dependents(sequence.id),
             Some(Entity::Object(object)) => self.possible_dependents(object.id),
             Some(part) => part.table().map(|table| self.possible_dependents(table.id)).unwrap_or_default(),

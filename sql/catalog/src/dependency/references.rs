@@ -19,7 +19,7 @@ use std::{
 use pg::catalog::{Operator, Relation, Type};
 
 use super::tables_using;
-use crate::{CatalogSnapshot, database, oids};
+use crate::{CatalogSnapshot, database, oids, snapshot::schemas::INITIAL_SCHEMA_ID};
 
 /// The properties of a table, index, sequence or object on which the meaning of its dependents rests.
 #[derive(Debug, Default)]
@@ -103,10 +103,15 @@ fn version_of(catalog: &CatalogSnapshot, id: u32) -> Option<u64> {
     catalog.table_with_id(id).map(|table| table.version)
 }
 
-/// Returns the id and the version of each table and object that names `id`.
-fn dependents_of(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (u32, u64)> {
+/// Returns the id and the version of each table and object that names `id`. For the initial schema, `catalog` must be
+/// that of one database.
+fn dependents_of(catalog: &CatalogSnapshot, id: u32) -> Vec<(u32, u64)> {
+    if id == INITIAL_SCHEMA_ID {
+        return catalog.initial_schema_users().filter_map(|user| Some((user, version_of(catalog, user)?))).collect();
+    }
+
     let tables = tables_using(catalog, id).map(|table| (table.id, table.version));
-    catalog.users_of(id).map(|object| (object.id, object.version)).chain(tables)
+    catalog.users_of(id).map(|object| (object.id, object.version)).chain(tables).collect()
 }
 
 /// The committed state that a transaction's definitions, renames and drops rely on.
@@ -128,6 +133,9 @@ pub struct References {
 impl References {
     /// Records that a new definition names `id`. The transaction must not have changed that in `catalog`.
     pub fn require(&mut self, catalog: &CatalogSnapshot, id: u32) {
+        if id == INITIAL_SCHEMA_ID {
+            return self.require_initial_schema(catalog);
+        }
         if self.signatures.contains_key(&id) {
             return;
         }
@@ -139,7 +147,7 @@ impl References {
     }
 
     /// Records that the transaction relies on the name that the initial schema has in `catalog`.
-    pub fn require_initial_schema(&mut self, catalog: &CatalogSnapshot) {
+    fn require_initial_schema(&mut self, catalog: &CatalogSnapshot) {
         if self.initial_schema.is_none() {
             self.database = catalog.searched().database;
             self.initial_schema = catalog.initial_schema().map(str::to_owned);
@@ -149,11 +157,13 @@ impl References {
     /// Records that the transaction has dropped `id` or changed its signature, and has dealt with its dependents in the
     /// catalog `committed`. `is_locked` means that it holds an ACCESS EXCLUSIVE lock on it.
     pub fn record_change(&mut self, committed: &CatalogSnapshot, id: u32, is_locked: bool) {
-        if self.dependents.contains_key(&id) || version_of(committed, id).is_none() {
+        let is_committed = id == INITIAL_SCHEMA_ID || version_of(committed, id).is_some();
+        if !is_committed || self.dependents.contains_key(&id) {
             return;
         }
 
-        let dependents = dependents_of(committed, id).map(|(id, version)| (id, (!is_locked).then_some(version)));
+        let dependents = dependents_of(committed, id).into_iter();
+        let dependents = dependents.map(|(id, version)| (id, (!is_locked).then_some(version)));
         self.dependents.insert(id, Arc::new(dependents.collect()));
     }
 
@@ -202,8 +212,10 @@ impl References {
                 dropped.contains(&dependent)
                     || seen_dependents.get(&dependent).is_some_and(|seen| seen.is_none_or(|seen| seen == version))
             };
-            if !dependents_of(newest, *id).all(is_handled) {
-                let name = qualified_name(newest, *id).map_or("", |(_, name)| name);
+            let catalog = if *id == INITIAL_SCHEMA_ID { &*own_catalog } else { newest };
+            if !dependents_of(catalog, *id).into_iter().all(is_handled) {
+                let name = qualified_name(newest, *id).map(|(_, name)| name);
+                let name = name.or(self.initial_schema.as_deref()).unwrap_or_default();
                 return Some(format!("what depends on \"{name}\""));
             }
         }

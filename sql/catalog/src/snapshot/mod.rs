@@ -8,7 +8,7 @@ mod invalidation;
 pub mod links;
 pub mod partition_constraint;
 pub mod placement;
-mod schemas;
+pub mod schemas;
 pub(crate) mod slots;
 pub(crate) mod usage;
 

@@ -5,8 +5,11 @@
 
 use pg::ObjectKind;
 
-use super::directory::DirectoryKey;
+use super::{directory::DirectoryKey, usage::tables_using};
 use crate::{CatalogSnapshot, Object, database, name::PUBLIC_SCHEMA};
+
+/// Stands for the initial schema among the ids that a table names. No descriptor has this id.
+pub const INITIAL_SCHEMA_ID: u32 = 0;
 
 /// Returns the name of the initial schema, whose record is `record`; `None` if it was dropped.
 fn initial_schema_name(record: Option<&Object>) -> Option<&str> {
@@ -33,6 +36,13 @@ impl CatalogSnapshot {
     /// Returns the record of the initial schema, if it was ever renamed or dropped.
     pub fn initial_schema_record(&self) -> Option<&Object> {
         self.initial_schema_records().find(|record| record.schema == record.name)
+    }
+
+    /// Returns the ids of the tables and objects whose SQL may name the initial schema, as a `regnamespace` constant
+    /// does. The descriptors of objects do not record that.
+    pub fn initial_schema_users(&self) -> impl Iterator<Item = u32> {
+        let objects = self.objects().filter(|object| object.is_bindable()).map(|object| object.id);
+        objects.chain(tables_using(self, INITIAL_SCHEMA_ID).map(|table| table.id))
     }
 
     /// Like [`Self::initial_schema`], in the catalog of all databases.

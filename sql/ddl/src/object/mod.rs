@@ -26,6 +26,7 @@ use catalog::{
     Address, CatalogSnapshot, Object, ObjectDescriptor,
     descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult},
+    snapshot::schemas::INITIAL_SCHEMA_ID,
 };
 use gateway::Gateway;
 use pg::{
@@ -246,6 +247,8 @@ fn settle(
             support::check(&pending.catalog, definition, session)?;
             let object = pending.catalog.object(definition.id).cloned();
             pending.require(object.iter().flat_map(|object| object.referenced_ids()));
+            // An object does not record whether it names the initial schema.
+            pending.require(object.filter(|object| object.is_bindable()).map(|_| INITIAL_SCHEMA_ID));
         }
     }
 

@@ -64,8 +64,7 @@ pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names
     let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));
     members.extend(before.objects().filter(|object| object.schema == old).map(|object| object.id));
     if schema.is_initial_schema() {
-        // This schema has no id, so no descriptor records that a `regnamespace` constant names it.
-        members.extend(before.objects().filter(|object| object.is_bindable()).map(|object| object.id));
+        members.extend(before.initial_schema_users());
     }
     // A statement may also name the type of a column or of a function's result, which its descriptor does not list.
     let affected = catalog::dependency::with_users(members.iter().copied(), &before);
