@@ -203,21 +203,12 @@ impl<'a> ScanPlanner<'a> {
             return None;
         }
 
+        // A `ctid` that is only a hash of its row costs a scan of the table, unless the transaction has computed it. No
+        // other path would cost less.
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
-        // `ctid` is a hash of the row, unless the primary key is a single integer. A lookup by hash is cheap only if
-        // this statement computed that hash, which is likely if the value comes from a column or subquery.
-        let is_read = |value: &Expr| {
-            value
-                .find(0, &mut |part, _| {
-                    (as_column(part).is_some() || matches!(part.kind, ExprKind::SubColumn(_))).then_some(())
-                })
-                .is_some()
-        };
-
-        let is_exact = self.table.has_exact_ctid();
         let set = match &predicate.test {
-            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) if is_exact || is_read(value) => one(value),
-            Test::OneOf(values) if is_exact => KeySet::Or(values.iter().copied().map(one).collect()),
+            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) => one(value),
+            Test::OneOf(values) => KeySet::Or(values.iter().copied().map(one).collect()),
             _ => return None,
         };
         Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used_conditions: vec![clause.expr] })

@@ -10,10 +10,7 @@ use pg::{
     operators::first_characters,
     tree::{BoolOp, Expr},
 };
-use table::{
-    codec::locator,
-    statistics::{LEAST_ROWS, TableStatistics},
-};
+use table::statistics::{LEAST_ROWS, TableStatistics};
 
 use super::{
     AccessCatalog, Condition, Path, PathRequest, TableRelation,
@@ -112,11 +109,6 @@ impl StoredTable {
     /// Returns whether at most one row satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         self.indexes.iter().any(|index| index.predicate.is_none() && index.is_unique_for(predicates))
-    }
-
-    /// Returns whether the primary key is a single integer. `ctid` then normally encodes the key instead of a hash.
-    pub fn has_exact_ctid(&self) -> bool {
-        locator::integer_key(&self.table).is_some()
     }
 
     /// Returns the cheapest scan for `request`. `security` has the row-level security conditions, one list per level.
