@@ -142,7 +142,7 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
     RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
 }
 
-/// Returns the sampled rows that satisfy `condition`; `None` if it refers to an outer query or raises an error. Errors
+/// Returns the sampled rows that satisfy `condition`; `None` if it has a subquery or raises an error. Errors
 /// are dropped, because the query itself might never read the sampled row.
 fn filter_sample(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
@@ -185,10 +185,6 @@ impl Estimate {
             LogicalPlan::Projection(projection) => {
                 Estimate::of(&projection.input)?.project_statistics(plan, &projection.expr)
             }
-            LogicalPlan::SubqueryAlias(alias) => Estimate::of(&alias.input)?.project_statistics(
-                plan,
-                &Vec::from_iter(alias.input.schema().columns().into_iter().map(Expr::Column)),
-            ),
             LogicalPlan::Aggregate(aggregate) => {
                 let input = Estimate::of(&aggregate.input)?;
                 let groups: f64 =

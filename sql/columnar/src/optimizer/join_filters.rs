@@ -64,7 +64,7 @@ pub fn attach(
             let filtered = attach_to_scan(scan, at, filter, least_rows).map(LogicalPlan::TableScan);
             return Ok(filtered.map_or(Transformed::no(plan), Transformed::yes));
         }
-        LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Union(_) => {
+        LogicalPlan::Filter(_) | LogicalPlan::Union(_) => {
             vec![Some(at); plan.inputs().len()]
         }
         LogicalPlan::Projection(projection) => vec![position_of(&projection.expr[at], projection.input.schema())],

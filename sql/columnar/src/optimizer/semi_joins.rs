@@ -91,7 +91,6 @@ fn is_unique(plan: &LogicalPlan, columns: &[Column]) -> bool {
         LogicalPlan::Filter(filter) => is_unique(&filter.input, columns),
         LogicalPlan::Sort(sort) => sort.fetch == Some(1) || is_unique(&sort.input, columns),
         LogicalPlan::Limit(limit) => matches!(plan.fetch(), Ok(Some(0 | 1))) || is_unique(&limit.input, columns),
-        LogicalPlan::SubqueryAlias(alias) => is_unique_by_position(&alias.input),
         LogicalPlan::Projection(projection) => {
             is_unique(&projection.input, &columns_among(positions().map(|at| &projection.expr[at])))
         }
