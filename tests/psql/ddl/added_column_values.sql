@@ -28,3 +28,11 @@ CREATE SEQUENCE exact MAXVALUE 2501;
 ALTER TABLE p ADD n int DEFAULT nextval('exact');
 SELECT count(DISTINCT n), max(n), nextval('exact') FROM p;
 ALTER TABLE p ADD m int DEFAULT nextval('exact');
+
+-- The values come from the session's nextval: they set currval and lastval, and cached ones are used first.
+CREATE SEQUENCE cached CACHE 10;
+SELECT nextval('cached');
+ALTER TABLE t ADD c int DEFAULT nextval('cached');
+SELECT min(c), currval('cached'), lastval(), nextval('cached') FROM t;
+ALTER TABLE t ADD i int GENERATED ALWAYS AS IDENTITY (CACHE 5);
+SELECT currval('t_i_seq'), lastval(), nextval('t_i_seq');

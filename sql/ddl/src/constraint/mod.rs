@@ -42,7 +42,7 @@ pub struct DdlTransaction<'a> {
     pub lock_timeout: Option<Duration>,
     /// Interrupts the statement during long scans and writes.
     pub guard: StatementGuard,
-    /// The session's shared state, through which index builds and table rewrites report their progress.
+    /// The session's shared state: its sequences, and the progress that index builds and table rewrites report.
     pub backend: Arc<gateway::backend::Backend>,
     /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. Other sessions can write to the table until the
     /// rewrite takes this lock, near its end.

@@ -302,14 +302,11 @@ impl<'a> RowCopier<'a> {
         Ok(())
     }
 
-    /// Draws the sequence values for the next `row_count` rows. It draws no more, so that the sequence has no gap.
+    /// Calls the session's `nextval` for the next `row_count` rows, and for no more, so that a sequence has no gap.
     async fn draw_sequence_values(&mut self, row_count: usize) -> SqlResult<()> {
         for (source, values) in self.sources.iter().zip(&mut self.sequence_values) {
             let Source::Drawn(sequence) = source else { continue };
-            while values.len() < row_count {
-                let draw = store::sequence::draw(self.gateway.client(), sequence, (row_count - values.len()) as u64);
-                values.extend(draw.await?.block.values());
-            }
+            values.extend(self.backend.sequences.next(sequence, row_count).await?);
         }
         Ok(())
     }
