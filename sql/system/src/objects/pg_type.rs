@@ -43,7 +43,9 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             data_type.functions
         };
         let has_default = data_type.domain().is_some_and(|domain| domain.default.is_some());
-        let default = if has_default { expand(snapshot, &expression_placeholder(data_type.oid))? } else { None };
+        // An unreadable default must not fail the whole table. `pg_get_expr` raises its error.
+        let default = if has_default { expand(snapshot, &expression_placeholder(data_type.oid)) } else { Ok(None) };
+        let default = default.unwrap_or_default();
         rows.extend(vec![type_row(&data_type, functions, default)]);
     }
     Ok(rows)
@@ -104,7 +106,7 @@ pub(crate) fn type_row(data_type: &Type, functions: TypeFunctions, default: Opti
         domain.map_or(-1, |domain| domain.typmod),
         domain.map_or(0, |domain| domain.dimensions),
         data_type.collation,
-        default.as_ref().map(|_| expression_placeholder(data_type.oid)),
+        domain.and_then(|domain| domain.default.as_ref()).map(|_| expression_placeholder(data_type.oid)),
         default,
         Value::Null,
     ]
