@@ -6,6 +6,7 @@ use catalog::{Table, error::SqlResult, table_locks::Mode, types::FormatSettings}
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
+    reader::Reader,
 };
 
 use crate::{LocatorKeys, trigger::TriggerQueue};
@@ -42,6 +43,9 @@ pub trait WriteBackend {
     /// Locks the tables with these ids until the transaction ends. Returns the state needed to enforce constraints,
     /// including a catalog snapshot that is up to date once the locks are held.
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState>;
+    /// Makes `reader` see the uncommitted tables and their indexes as they are now. A function of the statement may
+    /// have indexed or rewritten one since the reader was made.
+    fn with_unpublished_tables(&self, reader: Reader) -> SqlResult<Reader>;
     /// Returns the session's settings for the input and output of values, such as its time zone.
     fn settings(&self) -> FormatSettings;
     /// Allocates the hidden row id that serves as the key of a new row in a table without a primary key.

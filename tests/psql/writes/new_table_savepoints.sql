@@ -125,6 +125,21 @@ END$$;
 CREATE TRIGGER add_child AFTER INSERT ON parent FOR EACH ROW EXECUTE FUNCTION add_child();
 INSERT INTO parent SELECT generate_series(1, 5);
 ANALYZE parent;
-SELECT reltuples FROM pg_class WHERE relname = 'parent';
+SELECT reltuples, pg_relation_size(oid) FROM pg_class WHERE relname = 'parent';
 COMMIT;
 TABLE child ORDER BY id;
+
+-- A foreign key finds its children through an index that a function of the same statement has built.
+BEGIN;
+CREATE TABLE owner (id int PRIMARY KEY);
+CREATE TABLE pet (id int PRIMARY KEY, owner int REFERENCES owner ON UPDATE CASCADE);
+INSERT INTO owner VALUES (1), (2);
+INSERT INTO pet VALUES (1, 1), (2, 2);
+CREATE FUNCTION index_pets(n int) RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+    IF n = 2 THEN CREATE INDEX ON pet (owner); END IF;
+    RETURN n + 10;
+END$$;
+UPDATE owner SET id = index_pets(id);
+COMMIT;
+TABLE pet ORDER BY id;

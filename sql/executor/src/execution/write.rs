@@ -156,9 +156,9 @@ impl Execution<'_> {
     /// Takes table locks, and returns a new context for writing rows. A new one is needed because the catalog may have
     /// changed during a lock wait.
     pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<WriteSession>> {
-        let session =
-            WriteSession { reader: self.state.reader.reading_newest(), constraints: self.backend.lock_tables(tables)? };
-        Ok(Arc::clone(self.state.writes.session.insert(Arc::new(session))))
+        let constraints = self.backend.lock_tables(tables)?;
+        let reader = self.backend.with_unpublished_tables(self.state.reader.reading_newest())?;
+        Ok(Arc::clone(self.state.writes.session.insert(Arc::new(WriteSession { reader, constraints }))))
     }
 
     pub fn trigger_queue(&mut self) -> &mut TriggerQueue {

@@ -15,6 +15,7 @@ use planner::{PlanRequest, advice::Steering, plan::SystemScan};
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
+    reader::Reader,
     spill::SpillSpace,
 };
 
@@ -97,6 +98,10 @@ impl Backend for SessionlessBackend<'_, '_> {
 
 impl WriteBackend for SessionlessBackend<'_, '_> {
     fn lock_tables(&self, _: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
+        fail_without_session()
+    }
+
+    fn with_unpublished_tables(&self, _: Reader) -> SqlResult<Reader> {
         fail_without_session()
     }
 

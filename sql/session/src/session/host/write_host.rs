@@ -24,6 +24,7 @@ use pg::catalog::RuleEvent;
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
+    reader::Reader,
 };
 
 use super::SessionHost;
@@ -93,6 +94,14 @@ impl WriteBackend for SessionHost<'_> {
             thread::block_on(Box::pin(session.transaction().lock_more_tables(tables, sql)))??;
         }
         session.transaction().constraint_state(sql)
+    }
+
+    fn with_unpublished_tables(&self, reader: Reader) -> SqlResult<Reader> {
+        let mut session = self.session.borrow_mut();
+        if session.ensure_open_transaction()?.pending.is_none() {
+            return Ok(reader);
+        }
+        self.statement_guard.block_on(Box::pin(session.transaction().with_unpublished_tables(reader)))?
     }
 
     fn settings(&self) -> FormatSettings {

@@ -147,7 +147,11 @@ impl TransactionAccess<'_> {
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
+        self.with_unpublished_tables(reader).await
+    }
 
+    /// Makes `reader` see the tables that the transaction has created or rewritten, with all bulk loads so far.
+    pub(crate) async fn with_unpublished_tables(&mut self, reader: Reader) -> SqlResult<Reader> {
         let Some(pending) = self.ensure_open()?.pending.clone().filter(|pending| !pending.unpublished.is_empty())
         else {
             return Ok(reader);
