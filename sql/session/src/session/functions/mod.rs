@@ -159,7 +159,9 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "txid_current_snapshot" => xid::current_xid_snapshot(access, xid::TXID_SNAPSHOT_OID).await,
         "pg_current_snapshot" => xid::current_xid_snapshot(access, xid::PG_SNAPSHOT_OID).await,
         _ if name.ends_with("_size") => {
-            sizes::eval_size_function(access.gateway, &access.snapshot(), access.catalog, name, arguments).await
+            let txn = access.transaction.as_open_mut().and_then(|open| open.txn.clone());
+            let catalog = access.snapshot();
+            sizes::eval_size_function(access.gateway, &catalog, access.catalog, txn.as_ref(), name, arguments).await
         }
         "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
         _ => match AdvisoryLockCall::from_name(name) {

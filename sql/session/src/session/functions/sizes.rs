@@ -11,6 +11,7 @@ use catalog::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use gateway::Gateway;
+use kv::{Client, ScanOptions, Txn};
 use proto::{
     KeyRange,
     keyspace::{SQL_KEYSPACE, index_range},
@@ -118,11 +119,24 @@ fn tablespace_key_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResu
     }
 }
 
-/// Evaluates the size function `function`. Returns NULL for an unknown oid.
+/// Returns the bytes of `range` in the stores. If they have none, returns those that `txn` has buffered for it.
+async fn range_bytes(client: &Client, txn: Option<&Txn>, range: KeyRange) -> SqlResult<u64> {
+    let mut bytes = client.size(range.clone()).await?;
+    let Some(txn) = txn.filter(|txn| bytes == 0 && txn.has_writes_in(&range)) else { return Ok(bytes) };
+
+    let mut scan = txn.at_fresh_snapshot().scan(ScanOptions { range, ..ScanOptions::default() });
+    while let Some(page) = scan.next_page().await? {
+        bytes += page.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+    }
+    Ok(bytes)
+}
+
+/// Evaluates the size function `function` in the transaction `txn`. Returns NULL for an unknown oid.
 pub(crate) async fn eval_size_function(
     gateway: &Gateway,
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,
+    txn: Option<&Txn>,
     function: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
@@ -134,7 +148,7 @@ pub(crate) async fn eval_size_function(
     let Some(ranges) = ranges else { return Ok(Datum::Null) };
 
     let client = gateway.client();
-    let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
+    let sizes = Vec::from_iter(ranges.into_iter().map(|range| range_bytes(client, txn, range)));
     let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL_SIZE_REQUESTS).try_collect().await?;
     // Tools divide a size by `block_size`, and do not copy a table of zero pages.
     Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
