@@ -45,7 +45,7 @@ UNION ALL SELECT nspname, concat_ws(' ', 'label', typname, enumlabel)
 RELATIONS = """SELECT nspname, relname, relkind FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
 WHERE nspname ~ '^cell' AND relkind IN ('r', 'p', 'v', 'm')"""
 # System tables that must be readable, besides those of DEFINITIONS.
-OTHER_SYSTEM_TABLES = ("pg_depend", "pg_index", "pg_inherits", "information_schema.columns")
+OTHER_SYSTEM_TABLES = ("pg_depend", "pg_index", "pg_inherits")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -289,6 +289,7 @@ class Database:
         session.query("SET search_path = ''")
         for table in OTHER_SYSTEM_TABLES:
             session.query(f"SELECT count(r::text) FROM {table} r")
+        session.query("SELECT count(column_default) FROM information_schema.columns WHERE table_name = 'v'")
 
         definitions = collections.defaultdict(list)
         for schema, definition in session.query(DEFINITIONS):
