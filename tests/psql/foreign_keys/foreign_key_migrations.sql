@@ -114,3 +114,14 @@ INSERT INTO fees SELECT g * 0.5, date '2024-01-01' + g % 100 FROM generate_serie
 ALTER TABLE rates DETACH PARTITION low_rates;
 DELETE FROM rates WHERE amount > 5;
 SELECT count(*) FROM fees;
+
+-- The cast of a cascade rounds the new key to the old one, which leaves the child without a parent.
+CREATE TABLE sizes (size numeric PRIMARY KEY);
+CREATE TABLE shoes (size int REFERENCES sizes ON UPDATE CASCADE);
+BEGIN;
+INSERT INTO sizes VALUES (7), (8);
+INSERT INTO shoes VALUES (7), (8);
+UPDATE sizes SET size = size + 10.0;
+SELECT * FROM shoes ORDER BY 1;
+UPDATE sizes SET size = 17.2 WHERE size = 17;
+ROLLBACK;

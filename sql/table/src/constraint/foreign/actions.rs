@@ -67,6 +67,21 @@ impl ReferentialAction<'_> {
         if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
     }
 
+    /// Returns whether a row may still reference the removed key after the action: its default may be that key, or the
+    /// cast to its column's type may round the new key to the old one.
+    fn may_keep_old_key(self, parent: &Table) -> bool {
+        let is_cast = |(at, referenced): (&usize, &usize)| {
+            let to = self.child.columns[*at].column_type;
+            let from = parent.columns[*referenced].column_type;
+            from != to && !(from.pg_type.is_integer() && to.pg_type.is_integer())
+        };
+        match self.action {
+            Action::SetDefault => true,
+            Action::Cascade => !self.on_delete && self.key.columns.iter().zip(&self.key.referenced).any(is_cast),
+            _ => false,
+        }
+    }
+
     /// Returns the test that the key's column at `position` equals its parameter. Both are cast to the types that the
     /// foreign key's operator takes, so no operator of a user can be a better match.
     fn equality_test(self, catalog: &catalog::CatalogSnapshot, parent: &Table, position: usize) -> SqlResult<String> {
@@ -184,10 +199,8 @@ impl ConstraintEnforcer<'_> {
         let is_on_root =
             root.id != child.id && (!key_action.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root));
         if !is_on_root && !self.needs_statement(key_action)? {
-            return self.change_children(queue, key_action, &events, settings).await;
-        }
-
-        if !is_on_root {
+            self.change_children(queue, key_action, &events, settings).await?;
+        } else if !is_on_root {
             self.queue_statements(queue, key_action, &[(child, key)], &events).await?;
         } else {
             // Each partition has a copy of the foreign key, and each copy queues an event. The action covers the whole
@@ -202,9 +215,8 @@ impl ConstraintEnforcer<'_> {
             }
         }
 
-        if key_action.action == Action::SetDefault {
-            // After SET DEFAULT the rows may still reference the removed key, so check again. This check is part of the
-            // action and is never deferred.
+        if key_action.may_keep_old_key(self.parent(key)?) {
+            // A row whose values stay gets no check of its own. This check is part of the action and is never deferred.
             for event in &mut events {
                 if let EventKind::Removal { action, .. } = &mut event.kind {
                     *action = Action::NoAction;
