@@ -28,3 +28,6 @@ SELECT v FROM t WHERE ctid = :'first';
 COMMIT;
 -- A later transaction still finds the row.
 SELECT v FROM t WHERE ctid = :'first';
+-- It uses an index on another condition, instead of a search for the ctid in the whole table.
+CREATE INDEX ON t (v);
+SELECT requests(format('SELECT n FROM t WHERE v = 2 AND ctid = %L', :'first')) <= 2;

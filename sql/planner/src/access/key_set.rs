@@ -10,7 +10,7 @@ use pg::{
     spatial_terms, terms,
     tree::{BoolOp, Expr, ExprKind},
 };
-use table::codec::TermKind;
+use table::codec::{TermKind, locator};
 
 use super::{
     bounds::{IndexClause, IndexMatch, contains_by_address},
@@ -53,12 +53,14 @@ impl<'a> ScanPlanner<'a> {
         let mut parts =
             Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.ordered_index_path(index, &all)));
         parts.retain(|part| clauses.iter().any(|clause| contains_by_address(&part.used_conditions, clause.expr)));
+
+        let has_index_path = !parts.is_empty();
         for clause in clauses {
             let inverted = self.table.inverted.iter().filter(|index| self.has_all_rows(index.predicate.as_ref(), &all));
             parts.extend(inverted.filter_map(|index| {
                 self.spatial_index_path(index, clause).or_else(|| self.inverted_index_path(index, clause))
             }));
-            parts.extend(self.ctid_path(clause).or_else(|| self.union(clause, &all)));
+            parts.extend(self.ctid_path(clause, has_index_path).or_else(|| self.union(clause, &all)));
             parts.extend(self.current_of_path(clause));
         }
 
@@ -197,18 +199,25 @@ impl<'a> ScanPlanner<'a> {
         Some(KeySetPath { set, rows: 1.0, cost: 0.0, used_conditions: vec![clause.expr] })
     }
 
-    fn ctid_path(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+    /// Matches a condition on `ctid`. `has_index_path` says whether an index serves another condition.
+    fn ctid_path(&self, clause: &IndexClause<'a>, has_index_path: bool) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         if !self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid)) {
             return None;
         }
 
-        // A `ctid` that is only a hash of its row costs a scan of the table, unless the transaction has computed it. No
-        // other path would cost less.
+        // A `ctid` that is only a hash of its row costs a scan of the table, unless the transaction has computed it.
+        // That is likely if it comes from a column or a subquery. For any other, an index is the safer way.
+        let is_column = |part: &Expr| as_column(part).is_some() || matches!(part.kind, ExprKind::SubColumn(_));
+        let is_computed = |value: &Expr| value.find(0, &mut |part, _| is_column(part).then_some(())).is_some();
+        let accepts_any = !has_index_path || locator::integer_key(&self.table.table).is_some();
+
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
         let set = match &predicate.test {
-            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) => one(value),
-            Test::OneOf(values) => KeySet::Or(values.iter().copied().map(one).collect()),
+            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) if accepts_any || is_computed(value) => {
+                one(value)
+            }
+            Test::OneOf(values) if accepts_any => KeySet::Or(values.iter().copied().map(one).collect()),
             _ => return None,
         };
         Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used_conditions: vec![clause.expr] })
