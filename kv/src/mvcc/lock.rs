@@ -381,7 +381,7 @@ mod tests {
             let spilled = spilled.map(|(spill, generation, earlier_ones): (u64, u64, Vec<u64>)| SpillHistory {
                 spill,
                 generation,
-                allows_key_share: spill % 2 == 0,
+                allows_key_share: spill.is_multiple_of(2),
                 earlier: earlier_ones.into_iter().map(earlier).collect(),
             });
             let [start_ts, ttl_ms, min_commit_ts] = numbers;
