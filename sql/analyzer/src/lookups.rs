@@ -98,6 +98,8 @@ pub fn clock_probe_shift(category: u8) -> Option<i64> {
 #[derive(Clone, Debug, Default)]
 pub struct Lookups {
     answers: FastMap<Lookup, Answer>,
+    /// The oids of the relations that were found by name, in the order of the look-ups and perhaps repeated.
+    pub(crate) named_relations: Vec<u32>,
     /// Whether the value of a literal depends on the time of the analysis, so that no other statement may reuse it.
     pub reads_clock: bool,
 }
@@ -116,6 +118,7 @@ impl Lookups {
     /// Adds the look-ups of another analysis under the same catalog.
     pub fn extend(&mut self, other: Lookups) {
         self.answers.extend(other.answers);
+        self.named_relations.extend(other.named_relations);
         self.reads_clock |= other.reads_clock;
     }
 

@@ -94,10 +94,15 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot, session: &SessionSnap
     let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
     let shared = catalog.shared();
     let relations = with_current(&shared, || analyzer::define::relations_named(&shared, session, &parsed));
+    let references = of_references(catalog, relations.iter().copied().filter_map(id_of_relation));
 
+    // PostgreSQL locks a view only after what its query reads. Another order would add deadlocks.
     let mut locks = LockCollector { catalog, locks: Vec::new() };
+    if matches!(parsed.node(), Node::ViewStmt(_)) {
+        locks.add_all(&references);
+    }
     locks.lock_for_definition(&parsed, &relations);
-    locks.locks.extend(of_references(catalog, relations.into_iter().filter_map(id_of_relation)));
+    locks.add_all(&references);
     locks.locks
 }
 
@@ -131,6 +136,12 @@ impl<'a> LockCollector<'a> {
     fn add(&mut self, table: u32, mode: Mode) {
         if !self.locks.contains(&(table, mode)) {
             self.locks.push((table, mode));
+        }
+    }
+
+    fn add_all(&mut self, locks: &[(u32, Mode)]) {
+        for (table, mode) in locks {
+            self.add(*table, *mode);
         }
     }
 

@@ -8,6 +8,7 @@ use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table, TableDescriptor, dependency::references::Signature, error::SqlResult,
     oids, snapshot::schemas::INITIAL_SCHEMA_ID,
 };
+use pg::ObjectKind;
 
 use crate::PendingDdl;
 
@@ -15,7 +16,16 @@ impl PendingDdl {
     /// Records that a new definition names the tables, sequences or objects with these ids. Those that the transaction
     /// has created or changed are left out, because the commit compares their versions anyway.
     pub(crate) fn require(&mut self, ids: impl IntoIterator<Item = u32>) {
+        // A value or a constant of a type also has the fields and labels of the types that it is built from.
+        let mut required_ids = BTreeSet::new();
         for id in ids {
+            required_ids.insert(id);
+            if self.catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type) {
+                required_ids.extend(self.catalog.parts_of_type(oids::view(id)));
+            }
+        }
+
+        for id in required_ids {
             let holder = self.catalog.table_with(oids::of(id)).map_or(id, |table| table.id);
             let is_own = self.changes.expected.contains_key(&holder)
                 || self.created_tables.contains(&holder)

@@ -58,7 +58,7 @@ pub use self::{
     writer::Stored,
 };
 pub(crate) use self::{definer::Definer, writer::Writer};
-use crate::{Analyzer, deparse::literal, lookups::Lookup, syntax::required};
+use crate::{Analyzer, deparse::literal, syntax::required};
 
 /// What a statement has done.
 #[derive(Debug, Default)]
@@ -136,8 +136,9 @@ pub fn run(
     Ok(Outcome { definitions, notices: definer.analyzer.take_notices() })
 }
 
-/// Returns the oids of the relations that the CREATE of a view, rule, trigger, statistics object or function names,
-/// ascending. If the statement fails, they are those up to its error, which may go away once they are locked.
+/// Returns the oids of the relations that the CREATE of a view, rule, trigger, statistics object or function names, in
+/// the order in which PostgreSQL locks them, and perhaps repeated. If the statement fails, they are those up to its
+/// error, which may go away once they are locked.
 pub fn relations_named(catalog: &Arc<dyn Catalog>, session: &SessionSnapshot, parsed: &ParsedStatement) -> Vec<u32> {
     let node = parsed.node();
     if !relation::is_create(node) && !matches!(node, Node::CreateFunctionStmt(_)) {
@@ -146,12 +147,7 @@ pub fn relations_named(catalog: &Arc<dyn Catalog>, session: &SessionSnapshot, pa
 
     let mut definer = Definer::new(Analyzer::new(catalog, session), parsed, oids::INLINE_CODE, None);
     _ = create(&mut definer, node);
-
-    let lookups = definer.analyzer.take_lookups();
-    let by_name = lookups.found().filter(|(lookup, _)| matches!(lookup, Lookup::RelationNamed(..)));
-    let mut relations = Vec::from_iter(by_name.map(|(_, oid)| oid));
-    relations.sort_unstable();
-    relations
+    definer.analyzer.take_lookups().named_relations
 }
 
 fn is_create(node: &Node) -> bool {

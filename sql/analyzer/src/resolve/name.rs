@@ -113,10 +113,13 @@ impl Analyzer<'_> {
         let find = |schema: &u32| {
             self.recorded(Lookup::RelationNamed(*schema, name.to_owned()), self.catalog.relation_named(*schema, name))
         };
-        match schema {
-            Some(schema) => find(&self.find_schema(schema)?),
-            None => self.source.path.iter().find_map(find),
-        }
+        let relation = match schema {
+            Some(schema) => find(&self.find_schema(schema)?)?,
+            None => self.source.path.iter().find_map(find)?,
+        };
+
+        self.lookups.borrow_mut().named_relations.push(relation.oid);
+        Some(relation)
     }
 
     /// Looks up a relation. Fails with 42P01 if there is none, and with 42501 without USAGE on its schema.

@@ -16,7 +16,10 @@ use std::{
     sync::Arc,
 };
 
-use pg::catalog::{Operator, Relation, Type};
+use pg::{
+    ObjectKind,
+    catalog::{Operator, Relation, Type},
+};
 
 use super::tables_using;
 use crate::{CatalogSnapshot, database, oids, snapshot::schemas::INITIAL_SCHEMA_ID};
@@ -103,15 +106,37 @@ fn version_of(catalog: &CatalogSnapshot, id: u32) -> Option<u64> {
     catalog.table_with_id(id).map(|table| table.version)
 }
 
-/// Returns the id and the version of each table and object that names `id`. For the initial schema, `catalog` must be
-/// that of one database.
+/// Returns `id` and, for a type or a table, the ids of the types that are built from it.
+fn with_containing_types(catalog: &CatalogSnapshot, id: u32) -> BTreeSet<u32> {
+    let mut ids = BTreeSet::from([id]);
+    if catalog.by_id(id).is_none() && catalog.object(id).is_none_or(|object| object.kind != ObjectKind::Type) {
+        return ids;
+    }
+
+    let mut unvisited_ids = vec![id];
+    while let Some(part) = unvisited_ids.pop() {
+        for user in catalog.users_of(part) {
+            if user.kind == ObjectKind::Type && ids.insert(user.id) {
+                unvisited_ids.push(user.id);
+            }
+        }
+    }
+    ids
+}
+
+/// Returns the id and the version of each table and object that names `id`, or a type that is built from it. For the
+/// initial schema, `catalog` must be that of one database.
 fn dependents_of(catalog: &CatalogSnapshot, id: u32) -> Vec<(u32, u64)> {
     if id == INITIAL_SCHEMA_ID {
         return catalog.initial_schema_users().filter_map(|user| Some((user, version_of(catalog, user)?))).collect();
     }
 
-    let tables = tables_using(catalog, id).map(|table| (table.id, table.version));
-    catalog.users_of(id).map(|object| (object.id, object.version)).chain(tables).collect()
+    let mut dependents = Vec::new();
+    for named_id in with_containing_types(catalog, id) {
+        dependents.extend(catalog.users_of(named_id).map(|object| (object.id, object.version)));
+        dependents.extend(tables_using(catalog, named_id).map(|table| (table.id, table.version)));
+    }
+    dependents
 }
 
 /// The committed state that a transaction's definitions, renames and drops rely on.

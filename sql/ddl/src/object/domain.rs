@@ -21,7 +21,12 @@ use crate::{PendingDdl, constraint::validate, object, partition::DdlScope};
 
 /// Returns the type that the statement names.
 pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> Option<&'a Object> {
-    let (schema, name) = &alter.name;
+    find_type(catalog, &alter.name)
+}
+
+/// Looks up a user-defined type by its schema, if given, and its name.
+pub fn find_type<'a>(catalog: &'a CatalogSnapshot, type_name: &pg::TableName) -> Option<&'a Object> {
+    let (schema, name) = type_name;
     let within = |schema: &str| catalog.named(ObjectKind::Type, catalog.searched().meant(schema), name);
     schema.as_deref().map_or_else(|| catalog.searched().schemas().find_map(within), within)
 }

@@ -16,7 +16,7 @@ use catalog::{
     types::Datum,
 };
 use pg::{
-    Address, ObjectKind, ParsedStatement,
+    Address, ParsedStatement, TableName,
     catalog::{Catalog, Definition, Relation, RelationKind},
     oids::definer_of_type,
 };
@@ -32,7 +32,7 @@ use crate::{
 /// An ALTER TYPE statement that concerns the tables with values of the type.
 #[derive(Clone, Debug)]
 pub struct AlterStoredType {
-    type_name: String,
+    type_name: TableName,
     is_rename_value: bool,
     /// Whether each subcommand has CASCADE, which extends it to the typed tables.
     cascade: bool,
@@ -47,30 +47,28 @@ impl AlterStoredType {
         Some(AlterStoredType { type_name, is_rename_value, cascade: parsed.alters_typed_tables() })
     }
 
-    /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
-    fn candidate_types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
-        let is_own = |object: &&Object| {
-            Securable::object(object).is_some_and(|securable| catalog.check_owner(&securable).is_ok())
-        };
-        catalog.of_kind(ObjectKind::Type).filter(|object| object.name == self.type_name).filter(is_own)
+    /// Returns the type that the statement names, if the user owns it.
+    fn target<'a>(&self, catalog: &'a CatalogSnapshot) -> Option<&'a Object> {
+        let target = domain::find_type(catalog, &self.type_name)?;
+        catalog.check_owner(&Securable::object(target)?).ok()?;
+        Some(target)
     }
 
     /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may change.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-        let columns = self.candidate_types(catalog).flat_map(|entry| domain::columns(catalog, entry.id));
-        let typed = self
-            .candidate_types(catalog)
-            .filter(|_| self.cascade)
-            .flat_map(|entry| crate::table::typed_table::locks_for_type_change(catalog, entry.id));
-        columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
+        let Some(target) = self.target(catalog) else { return Vec::new() };
+        let columns = domain::columns(catalog, target.id);
+        let mut locks = Vec::from_iter(columns.map(|(table, _)| (table.id, Mode::AccessExclusive)));
+        if self.cascade {
+            locks.extend(crate::table::typed_table::locks_for_type_change(catalog, target.id));
+        }
+        locks
     }
 
     /// Returns true if the statement may change the columns of typed tables.
     pub fn alters_typed_tables(&self, catalog: &CatalogSnapshot) -> bool {
-        self.cascade
-            && self
-                .candidate_types(catalog)
-                .any(|entry| !crate::table::typed_table::tables_of(catalog, entry.id).is_empty())
+        let Some(target) = self.target(catalog) else { return false };
+        self.cascade && !crate::table::typed_table::tables_of(catalog, target.id).is_empty()
     }
 
     /// Returns the typed tables that follow the statement, and the subcommands of ALTER TABLE by which they do.
@@ -79,7 +77,7 @@ impl AlterStoredType {
         &self,
         [before, after]: [&CatalogSnapshot; 2],
     ) -> SqlResult<(Vec<Table>, Vec<AlterAction>)> {
-        let Some(changed) = self.candidate_types(before).find(|old| after.object(old.id) != Some(old)) else {
+        let Some(changed) = self.target(before).filter(|old| after.object(old.id) != Some(*old)) else {
             return Ok((Vec::new(), Vec::new()));
         };
         let actions = crate::table::typed_table::alter_actions_for_diff([before, after], changed.id)?;
@@ -94,7 +92,7 @@ impl AlterStoredType {
         pending: &mut PendingDdl,
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
-        let Some(changed) = self.candidate_types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
+        let Some(changed) = self.target(before).filter(|old| pending.catalog.object(old.id) != Some(*old)) else {
             return Ok(());
         };
 

@@ -48,8 +48,8 @@ pub(crate) fn check_unused(table: &TableDescriptor, catalog: &CatalogSnapshot) -
     Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
-/// Makes the commit fail with 40001 if another transaction changes a table whose row type the statement has given to a
-/// column. The values that this transaction stores would have the old fields.
+/// Requires the types that the statement has given to columns, and all that they are built from. After a concurrent
+/// change of one, the values that this transaction stores would have the old fields.
 ///
 /// Fails with 0A000 if the column would outlive a temporary table whose row type it has, and for an index
 /// expression of a row type that no column of its table has.
@@ -84,8 +84,6 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         }
     }
 
-    for id in parts {
-        pending.record_base_descriptor(id);
-    }
+    pending.require(parts);
     Ok(())
 }

@@ -226,17 +226,14 @@ impl ParsedStatement {
     }
 
     /// For an ALTER TYPE that changes attributes or renames an enum label, returns the type's name.
-    pub fn altered_type(&self) -> Option<String> {
+    pub fn altered_type(&self) -> Option<TableName> {
         match &self.node {
-            Node::AlterEnumStmt(alter) if alter.oldVal.is_some() => {
-                let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
-                Some(name.to_string())
-            }
+            Node::AlterEnumStmt(alter) if alter.oldVal.is_some() => Some(name_of(&alter.typeName)),
             Node::AlterTableStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_TYPE => {
-                Some(table_name(alter.relation.as_deref()?).1)
+                Some(table_name(alter.relation.as_deref()?))
             }
             Node::RenameStmt(rename) if rename.renameType == rupg_sql::nodes::ObjectType::OBJECT_ATTRIBUTE => {
-                Some(table_name(rename.relation.as_deref()?).1)
+                Some(table_name(rename.relation.as_deref()?))
             }
             _ => None,
         }
