@@ -72,7 +72,7 @@ pub struct PendingDdl {
     pub discarded: Vec<u32>,
     /// The old storage ids (key prefixes) of rewritten tables. Older snapshots may still read the rows stored there.
     pub copied: Vec<u32>,
-    /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
+    /// The indexes that this transaction has built with a backfill of their own, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
     /// The indexes that this transaction built and then dropped again, as (table's storage id, index id). Their entries
     /// must be deleted.

@@ -28,6 +28,9 @@ pub struct PlanRequest<'a> {
     /// The transaction's snapshot timestamp, if it is older than the catalog. The plan must not use indexes that were
     /// built after this timestamp.
     pub read_ts: Option<proto::Timestamp>,
+    /// The indexes of uncommitted tables that were built after the statement's snapshot of those tables, as (storage
+    /// id, index id). The plan must not use them either.
+    pub missing_indexes: &'a [(u32, u32)],
     /// Whether scans may return two rows with the same unique key, for example because the transaction has reused the
     /// key of a deleted row that its snapshot still sees ([`table::dead_rows`]).
     pub has_dead_rows: bool,
@@ -155,7 +158,15 @@ impl<'a> PlannerState<'a> {
 
     /// Like `find_table`, for planning a scan: indexes that were built after the transaction's snapshot are hidden.
     pub fn readable_table(&self, oid: u32) -> Option<Table> {
-        Some(self.request.catalog.readable_at(&self.find_table(oid)?, self.request.read_ts).into_owned())
+        let mut table = self.request.catalog.readable_at(&self.find_table(oid)?, self.request.read_ts).into_owned();
+        for &(storage_id, index_id) in self.request.missing_indexes {
+            if storage_id == table.storage_id {
+                let descriptor = Arc::make_mut(&mut table);
+                descriptor.indexes.iter_mut().for_each(|index| index.public &= index.id != index_id);
+                descriptor.expression_indexes.iter_mut().for_each(|index| index.public &= index.id != index_id);
+            }
+        }
+        Some(table)
     }
 }
 

@@ -14,6 +14,8 @@ use crate::{
 #[derive(Clone)]
 struct UnpublishedTables {
     storage_ids: Arc<[u32]>,
+    /// The indexes that the transaction had built before `snapshot`, as (storage id, index id).
+    built_indexes: Arc<[(u32, u32)]>,
     /// A snapshot after the last bulk load into these tables, which may be later than the transaction's own.
     snapshot: Arc<kv::SubstituteSnapshot>,
     txn: kv::Txn,
@@ -57,11 +59,16 @@ impl Reader {
         self.map(|txn| txn.counting(trips))
     }
     /// Registers the storage ids of the tables that other transactions cannot see yet. All bulk loads into them must
-    /// have ended before `loaded_ts`.
-    pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, loaded_ts: Timestamp) -> Self {
+    /// have ended before `loaded_ts`. `built_indexes` are the indexes that the transaction has built so far, as (storage
+    /// id, index id).
+    pub fn with_unpublished(mut self, storage_ids: &[u32], built_indexes: &[(u32, u32)], loaded_ts: Timestamp) -> Self {
         let snapshot = kv::SubstituteSnapshot::for_private_keys(self.main_txn.client(), loaded_ts);
-        self.unpublished =
-            Some(UnpublishedTables { storage_ids, txn: self.main_txn.with_substitute(&snapshot), snapshot });
+        self.unpublished = Some(UnpublishedTables {
+            storage_ids: storage_ids.into(),
+            built_indexes: built_indexes.into(),
+            txn: self.main_txn.with_substitute(&snapshot),
+            snapshot,
+        });
         self
     }
     /// The handle through which a table's rows are read and written.
@@ -95,6 +102,13 @@ impl Reader {
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
         self.unpublished.as_ref().is_some_and(|unpublished| unpublished.storage_ids.contains(&storage_id))
     }
+    /// Whether an index that the transaction has built, given as (storage id, index id), belongs to an unpublished
+    /// table and is newer than this reader, which therefore does not see its entries.
+    pub fn misses_index(&self, index: (u32, u32)) -> bool {
+        let (storage_id, _) = index;
+        self.is_unpublished(storage_id)
+            && self.unpublished.as_ref().is_some_and(|unpublished| !unpublished.built_indexes.contains(&index))
+    }
     /// Returns a copy of this reader that reads at a fresh snapshot, and so sees other transactions' latest commits.
     pub fn at_fresh_snapshot(&self) -> Self {
         let mut fresh = Reader { main_txn: self.main_txn.at_fresh_snapshot(), ..self.clone() };
@@ -124,6 +138,7 @@ impl Reader {
         let main_txn = change(&self.main_txn);
         let unpublished = self.unpublished.as_ref().map(|tables| UnpublishedTables {
             storage_ids: Arc::clone(&tables.storage_ids),
+            built_indexes: Arc::clone(&tables.built_indexes),
             snapshot: Arc::clone(&tables.snapshot),
             txn: main_txn.with_substitute(&tables.snapshot),
         });

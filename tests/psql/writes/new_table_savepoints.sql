@@ -143,3 +143,29 @@ END$$;
 UPDATE owner SET id = index_pets(id);
 COMMIT;
 TABLE pet ORDER BY id;
+
+-- A STABLE function reads a new table at its caller's snapshot, which lacks the entries of a later index.
+BEGIN;
+SET LOCAL enable_seqscan = off;
+CREATE TABLE tag (id int PRIMARY KEY, code int, name text);
+INSERT INTO tag VALUES (1, 1, 'A'), (2, 2, 'B');
+CREATE FUNCTION count_code(n int) RETURNS bigint STABLE LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT count(*) FROM tag WHERE code = n);
+END$$;
+CREATE FUNCTION count_name(n text) RETURNS bigint STABLE LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT count(*) FROM tag WHERE lower(name) = n);
+END$$;
+CREATE FUNCTION index_codes() RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+    CREATE INDEX ON tag (code);
+    RETURN 1;
+END$$;
+SELECT count_code(index_codes());
+DECLARE names CURSOR FOR SELECT count_name('a'), count_name('b'), count_name('c');
+UPDATE tag SET name = 'C' WHERE id = 2;
+CREATE INDEX ON tag (lower(name));
+FETCH names;
+SELECT count_code(1), count_name('b'), count_name('c');
+ROLLBACK;

@@ -137,6 +137,7 @@ impl Checker<'_> {
             statement,
             catalog: self.snapshot,
             read_ts: None,
+            missing_indexes: &[],
             has_dead_rows: false,
             runtime: &runtime,
             parameters: None,

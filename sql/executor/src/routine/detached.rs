@@ -44,6 +44,7 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
         statement,
         catalog: &Arc::new(CatalogSnapshot::default()),
         read_ts: None,
+        missing_indexes: &[],
         has_dead_rows: false,
         runtime,
         parameters: None,

@@ -91,13 +91,15 @@ struct SessionPlanMaker<'a> {
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
+    /// See [`PlanRequest::missing_indexes`].
+    missing_indexes: &'a [(u32, u32)],
     /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
     has_dead_rows: bool,
 }
 
 impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
-        let SessionPlanMaker { query, settings, read_ts, has_dead_rows, .. } = *self;
+        let SessionPlanMaker { query, settings, read_ts, missing_indexes, has_dead_rows, .. } = *self;
         // A generic plan has no parameter values. It uses those of this execution for its estimates.
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
@@ -143,6 +145,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
                     wanted_rows: settings.wanted_rows.map(|rows| rows as f64),
                     steering: &settings.steering,
                     read_ts,
+                    missing_indexes,
                     has_dead_rows,
                 })?;
                 failure.into_inner()?;
@@ -198,8 +201,15 @@ impl Session {
         let steering = options.steering.as_ref().unwrap_or(self.settings.steering()).clone();
         let settings = &PlanSettings { columnar, wanted_rows: options.demand.rows(), steering };
 
-        let mut maker =
-            SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
+        let mut maker = SessionPlanMaker {
+            session: self,
+            query,
+            settings,
+            parameters,
+            read_ts: None,
+            missing_indexes: &[],
+            has_dead_rows: false,
+        };
         let mode = options.plan_cache_mode.unwrap_or(parsed_settings.plan_cache_mode);
         let plan = query.plan(parameters, settings, mode, &mut maker)?;
 
@@ -207,10 +217,32 @@ impl Session {
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
         let has_dead_rows = maker.session.transaction.may_have_dead_rows(&plan.scanned, query.catalog());
-        if has_dead_rows || (read_ts.is_some() && plan.scanned.iter().any(has_newer_index)) {
-            return SessionPlanMaker { read_ts, has_dead_rows, ..maker }.make_plan(Some(parameters)).map(Arc::new);
+        let missing_indexes = match &options.reader {
+            Some(reader) => maker.session.indexes_missed_by(reader, &plan.scanned),
+            None => Vec::new(),
+        };
+        let is_snapshot_older = read_ts.is_some() && plan.scanned.iter().any(has_newer_index);
+        if has_dead_rows || is_snapshot_older || !missing_indexes.is_empty() {
+            let mut maker = SessionPlanMaker { read_ts, missing_indexes: &missing_indexes, has_dead_rows, ..maker };
+            return maker.make_plan(Some(parameters)).map(Arc::new);
         }
         Ok(plan)
+    }
+
+    /// Returns the indexes that the transaction has built on the uncommitted ones of `tables` since `reader` was made,
+    /// as (storage id, index id). A STABLE function has the reader of its caller, but the current catalog.
+    fn indexes_missed_by(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u32, u32)> {
+        let Some(open) = self.transaction.as_open_mut() else { return Vec::new() };
+        let Some(pending) = &open.pending else { return Vec::new() };
+
+        let mut indexes = Vec::new();
+        for &(storage_id, index_id) in &pending.unpublished_indexes {
+            let is_scanned = tables.iter().any(|table| table.storage_id == storage_id);
+            if is_scanned && reader.misses_index((storage_id, index_id)) {
+                indexes.push((storage_id, index_id));
+            }
+        }
+        indexes
     }
 
     /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is

@@ -163,7 +163,7 @@ impl TransactionAccess<'_> {
                 *pending.loaded_ts.get_or_init(|| now)
             }
         };
-        Ok(reader.with_unpublished(pending.unpublished.as_slice().into(), loaded_ts))
+        Ok(reader.with_unpublished(&pending.unpublished, &pending.unpublished_indexes, loaded_ts))
     }
 
     /// Returns a table reader like [`Self::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
