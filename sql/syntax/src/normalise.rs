@@ -125,7 +125,7 @@ pub fn with_parameters(sql: &str) -> String {
     let mut number = 0_u64;
     loop {
         match scanner.next() {
-            Some(Some(token)) if token.literal.is_some() => literals.push(token),
+            Some(Some(token)) if token.is_constant(sql) => literals.push(token),
             Some(Some(token)) => {
                 let parameter =
                     sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
@@ -146,7 +146,8 @@ pub fn with_parameters(sql: &str) -> String {
 }
 
 /// Returns the query id of a statement: a hash of its tokens, in which all literals and parameters count as the same.
-/// Blanks, comments, semicolons and the case of unquoted words make no difference.
+/// Blanks, comments, semicolons, the case of unquoted words, and the sign of a number after a comparison, a comma or an
+/// opening parenthesis make no difference. A dollar-quoted string counts by its text, because it is mostly code.
 ///
 /// Stashed advice is stored under this id, so it must stay the same in every release. The hash is 64-bit FNV-1a.
 pub fn query_id(sql: &str) -> i64 {
@@ -156,9 +157,10 @@ pub fn query_id(sql: &str) -> i64 {
     let bytes = sql.as_bytes();
     let mut scanner = Scanner { bytes, position: 0 };
     let mut hash = OFFSET_BASIS;
+    let mut expects_operand = false;
     while scanner.position < bytes.len() {
         let start = scanner.position;
-        let is_literal = scanner.next().flatten().is_some_and(|token| token.literal.is_some());
+        let is_literal = scanner.next().flatten().is_some_and(|token| token.is_constant(sql));
         // The scanner stops at a `?`, and in a quotation that does not end.
         scanner.position = scanner.position.clamp(start + 1, bytes.len());
 
@@ -166,9 +168,12 @@ pub fn query_id(sql: &str) -> i64 {
             _ if is_literal => b"$",
             [b'$', digit, ..] if digit.is_ascii_digit() => b"$",
             [b'-', b'-', ..] | [b'/', b'*', ..] | [b';'] => continue,
+            [b'-'] if expects_operand && scanner.peek(0).is_ascii_digit() => continue,
             [blank] if blank.is_ascii_whitespace() => continue,
             token => token,
         };
+        expects_operand = matches!(token, [b'=' | b'<' | b'>' | b',' | b'(']);
+
         let is_word = token.iter().all(|byte| is_word_byte(*byte));
         for byte in token.iter().chain(&[0]) {
             hash = (hash ^ u64::from(if is_word { byte.to_ascii_lowercase() } else { *byte })).wrapping_mul(PRIME);
@@ -181,6 +186,15 @@ struct Token {
     start: usize,
     end: usize,
     literal: Option<LiteralKind>,
+}
+
+impl Token {
+    /// Returns whether this token of `sql` is a literal or a prefixed string. Drivers write `E'…'` only for the values
+    /// that have a backslash.
+    fn is_constant(&self, sql: &str) -> bool {
+        let text = sql.as_bytes().get(self.start..self.end);
+        self.literal.is_some() || matches!(text, Some([first, .., b'\'']) if is_word_start(*first))
+    }
 }
 
 /// Splits a statement into literals and the rest. Every method is O(bytes consumed).
@@ -390,6 +404,17 @@ mod tests {
         let (text, values) = texts("select $1, e'a\\'1', $x$ 7 $x$, b'101', /* 1 /* 2 */ */ .5");
         assert_eq!(text, "select $1, e'a\\'1', $x$ 7 $x$, b'101', /* 1 /* 2 */ */ ?");
         assert_eq!(values, [".5"]);
+    }
+
+    #[test]
+    fn values_do_not_change_the_query_id() {
+        let id = |value: &str| query_id(&format!("SELECT a FROM t WHERE b = {value}"));
+        for value in ["-2", " 2.5 -- c", "'x';", "E'a\\\\b'", "x'1f'", "$1"] {
+            assert_eq!(id(value), id("1"), "{value}");
+        }
+        assert_ne!(id("c -2"), id("c 2"));
+        assert_ne!(id("-c"), id("c"));
+        assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
     }
 
     #[test]
