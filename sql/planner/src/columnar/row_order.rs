@@ -112,7 +112,7 @@ fn relation_order(relation: &Relation) -> Option<RowOrder> {
     Some(if relation.is_barrier { order_after_barrier(order) } else { order })
 }
 
-/// The engine's security barrier merges the partitions of a scan as their batches arrive.
+/// A plan with a security barrier is no plain scan, so the engine returns its partitions' batches as they arrive.
 fn order_after_barrier(order: RowOrder) -> RowOrder {
     if order == RowOrder::Scan { RowOrder::Implied } else { order }
 }

@@ -118,8 +118,10 @@ async fn the_columnar_engine_spills_joins() {
         "SELECT count(*), sum(a.id - b.id), max(a.t), min(b.t) FROM a JOIN a b USING (k)",
         "SELECT count(*), count(a.t), count(b.t) FROM a FULL JOIN a b ON a.k = b.k + 9000 AND a.id < b.id",
         "SELECT count(*), count(b.t), max(a.t) FROM a LEFT JOIN a b ON a.t = b.t AND a.k = b.k AND b.id > 5000",
-        "SELECT count(*), max(t) FROM a WHERE EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id)",
-        "SELECT count(*), max(t) FROM a WHERE NOT EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id)",
+        // With only one inequality, the inner rows would be reduced to a maximum for each key, and fit in memory.
+        "SELECT count(*), max(t) FROM a WHERE EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id AND b.t >= a.t)",
+        "SELECT count(*), max(t) FROM a \
+         WHERE NOT EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id AND b.t >= a.t)",
         // No row has a partner.
         "SELECT count(*), max(a.t), max(b.t) FROM a LEFT JOIN a b ON a.id = -b.id",
         // The table has no statistics, so the first attempt runs out of memory.
