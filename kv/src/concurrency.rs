@@ -68,7 +68,7 @@ struct MemoryLockTable {
     last_commit_sequence: u64,
     /// The lowest timestamp that a commit may still demand. Below it, the commit could change rows that a serializable
     /// 1PC has already validated as unchanged, or that the change feed has already read.
-    min_exact_commit_ts: Timestamp,
+    min_allowed_commit_ts: Timestamp,
 }
 
 /// The value of `MemoryLock::commit_sequence` for a write that has not chosen its commit timestamp yet.
@@ -115,7 +115,7 @@ impl ConcurrencyManager {
     /// transaction may have validated its reads at `ts`, so this also rules out a commit at exactly `ts`.
     pub fn close(&self, ts: Timestamp) {
         let mut locks = self.memory_locks.lock();
-        locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(ts.next());
+        locks.min_allowed_commit_ts = locks.min_allowed_commit_ts.max(ts.next());
         self.raise(ts);
     }
 
@@ -283,7 +283,7 @@ impl MemoryLockGuard {
         self.concurrency.raise(read_ts);
 
         let commit_ts = read_ts.next();
-        locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(commit_ts);
+        locks.min_allowed_commit_ts = locks.min_allowed_commit_ts.max(commit_ts);
         ChosenCommitTs { commit_ts, commit_sequence: self.publish_commit_ts(&mut locks, commit_ts) }
     }
 
@@ -291,7 +291,7 @@ impl MemoryLockGuard {
     /// the store has already served a read at a later timestamp.
     pub fn take_commit_ts(&self, commit_ts: Timestamp) -> bool {
         let mut locks = self.concurrency.memory_locks.lock();
-        if self.concurrency.max_ts().max(locks.min_exact_commit_ts) > commit_ts {
+        if self.concurrency.max_ts().max(locks.min_allowed_commit_ts) > commit_ts {
             return false;
         }
         self.publish_commit_ts(&mut locks, commit_ts);
@@ -301,7 +301,7 @@ impl MemoryLockGuard {
     /// Writes `commit_ts` into this write's in-memory locks, where readers see it. Returns the write's sequence number,
     /// which orders commits with equal timestamps.
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
-        debug_assert!(commit_ts >= locks.min_exact_commit_ts, "no commit changes what was validated or closed");
+        debug_assert!(commit_ts >= locks.min_allowed_commit_ts, "no commit changes what was validated or closed");
 
         locks.last_commit_sequence += 1;
         let sequence = locks.last_commit_sequence;

@@ -85,7 +85,7 @@ struct ReportNumberRange {
     last: u64,
 }
 
-type Edge<'a> = (&'a WaitEdge, ReportNumberRange);
+type ReportedWaitEdge<'a> = (&'a WaitEdge, ReportNumberRange);
 
 impl Detector {
     /// Replaces a store's waits with `waits`. Returns the deadlocks whose victim waits at that store.
@@ -111,7 +111,7 @@ impl Detector {
 
     /// Combines all reports into one wait-for graph, and returns the deadlocks that `store` must resolve.
     fn deadlocks_for_store(&self, store: u64) -> Vec<Deadlock> {
-        let mut graph: BTreeMap<Timestamp, Vec<Edge<'_>>> = BTreeMap::new();
+        let mut graph: BTreeMap<Timestamp, Vec<ReportedWaitEdge<'_>>> = BTreeMap::new();
         for (wait, span) in self.reports_by_store.values().flat_map(|report| &report.waits) {
             graph.entry(wait.waiter).or_default().push((wait, *span));
         }
@@ -142,7 +142,7 @@ impl Detector {
 
 /// Prunes transactions that cannot be part of a cycle, by Kahn's algorithm in both edge directions. Without this, a
 /// plain queue of n waiters would make the cycle search quadratic.
-fn prune_acyclic_txns(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
+fn prune_acyclic_txns(graph: &mut BTreeMap<Timestamp, Vec<ReportedWaitEdge<'_>>>) {
     for backwards in [true, false] {
         // For each transaction: its number of incoming edges, and the targets of its outgoing edges.
         let mut nodes: BTreeMap<Timestamp, (usize, Vec<Timestamp>)> = BTreeMap::new();
@@ -168,11 +168,11 @@ fn prune_acyclic_txns(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
 }
 
 /// Finds a deadlock in which `victim` is the youngest transaction.
-fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Option<Deadlock> {
-    let mut path: Vec<Edge<'_>> = Vec::new();
+fn find_cycle(graph: &BTreeMap<Timestamp, Vec<ReportedWaitEdge<'_>>>, victim: Timestamp) -> Option<Deadlock> {
+    let mut path: Vec<ReportedWaitEdge<'_>> = Vec::new();
     let mut visited: BTreeSet<Timestamp> = BTreeSet::from([victim]);
     // For each step of the path, the edges that are left to try.
-    let mut untried_edges: Vec<Vec<Edge<'_>>> = vec![graph.get(&victim)?.clone()];
+    let mut untried_edges: Vec<Vec<ReportedWaitEdge<'_>>> = vec![graph.get(&victim)?.clone()];
     // A depth-first search along the waits, back to the victim.
     while let Some(edges) = untried_edges.last_mut() {
         let Some(edge) = edges.pop() else {
@@ -223,7 +223,7 @@ fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
 }
 
 /// Returns whether all waits of the cycle existed at the same time.
-fn are_waits_simultaneous(cycle: &[Edge<'_>]) -> bool {
+fn are_waits_simultaneous(cycle: &[ReportedWaitEdge<'_>]) -> bool {
     let completed_in = cycle.iter().map(|(_, span)| span.first).max();
     let confirmed_until = cycle.iter().map(|(_, span)| span.last).min();
     completed_in <= confirmed_until

@@ -30,7 +30,7 @@ const FOLLOWER_LAG_THRESHOLD_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_TRACKED_REGIONS: usize = 1024;
 /// Bulk work is paced for this long after another transaction has committed.
-const PACING_WINDOW: Duration = Duration::from_millis(200);
+const PACING_PERIOD_AFTER_COMMIT: Duration = Duration::from_millis(200);
 
 /// Work of a large transaction that gives way to short ones.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +86,7 @@ impl FlowControl {
         if newest_commit > self.last_observed_commit.0.max(own_ts) {
             self.last_observed_commit = (newest_commit, Some(now));
         }
-        self.last_observed_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
+        self.last_observed_commit.1.is_some_and(|time| now.since(time) < PACING_PERIOD_AFTER_COMMIT)
     }
 
     /// Returns how long to pause after paced `work` on `keys` keys, which took `duration`.

@@ -61,7 +61,7 @@ pub struct GcSweep {
     /// deleted after those versions.
     pending_tombstone: Option<Bytes>,
     /// The commit timestamp of the current key's next newer version, if that is above the safe point.
-    newer_commit_ts: Option<Timestamp>,
+    newer_version_commit_ts: Option<Timestamp>,
     next_garbage_ts: Option<Timestamp>,
 }
 
@@ -74,7 +74,7 @@ impl GcSweep {
             current_key: Vec::new(),
             passed_visible_version: false,
             pending_tombstone: None,
-            newer_commit_ts: None,
+            newer_version_commit_ts: None,
             next_garbage_ts: None,
         }
     }
@@ -137,12 +137,12 @@ impl GcSweep {
         let kind = Version::decode(user_key, record)?.kind;
         let is_retained = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.passed_visible_version);
         // A kept version becomes garbage once the safe point reaches the key's next newer version. Record that time.
-        if let Some(newer_commit_ts) = self.newer_commit_ts.take_if(|_| is_retained) {
-            self.note_future_garbage(newer_commit_ts);
+        if let Some(newer_version_commit_ts) = self.newer_version_commit_ts.take_if(|_| is_retained) {
+            self.note_future_garbage(newer_version_commit_ts);
         }
 
         if commit_ts > self.safe_point {
-            self.newer_commit_ts = Some(commit_ts);
+            self.newer_version_commit_ts = Some(commit_ts);
             // A version without a value is itself garbage once the safe point reaches it.
             if kind != WriteKind::Put {
                 self.note_future_garbage(commit_ts);
@@ -178,7 +178,7 @@ impl GcSweep {
             garbage.push((Cf::Data, tombstone));
         }
         self.passed_visible_version = false;
-        self.newer_commit_ts = None;
+        self.newer_version_commit_ts = None;
     }
 
     fn note_future_garbage(&mut self, ts: Timestamp) {

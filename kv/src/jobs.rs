@@ -87,7 +87,7 @@ impl JobScheduler {
 
 /// Returns whether the job `other` makes `new_job` unnecessary. That takes the same work on another node, which
 /// has begun first, or has succeeded less than `interval` ago.
-pub(crate) fn supersedes(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
+pub(crate) fn makes_job_redundant(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
     if other.store_id == new_job.store_id || other.kind != new_job.kind || other.key != new_job.key {
         return false;
     }
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn of_two_nodes_with_the_same_job_one_gives_way() {
         let job = |store_id, started_us| JobStatus { store_id, started_us, ..JobStatus::default() };
-        let gives_way = |other: JobStatus| supersedes(&other, &job(2, 100), Duration::from_micros(50));
+        let gives_way = |other: JobStatus| makes_job_redundant(&other, &job(2, 100), Duration::from_micros(50));
         assert!(gives_way(job(3, 99)) && gives_way(job(1, 100)));
         assert!(!gives_way(job(1, 101)) && !gives_way(job(3, 100)) && !gives_way(job(2, 99)));
         assert!(gives_way(JobStatus { batches: 1, ..job(1, 101) }), "its clock is ahead");

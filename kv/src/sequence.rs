@@ -108,7 +108,7 @@ pub(crate) struct SequenceWrite {
     pub(crate) expected_version: Timestamp,
     pub(crate) value: Value,
     /// The number of values that the commit adds to the reserve.
-    added_values: u64,
+    newly_reserved_count: u64,
 }
 
 /// What a leader knows of one sequence. Requests may be served during a write, but writes must not overlap with each
@@ -148,13 +148,13 @@ impl SequenceAllocator {
     }
 
     /// Counts values that a request asks for. The reserve grows with this count.
-    pub(crate) fn add_demand(&mut self, count: u64) {
+    pub(crate) fn count_requested_values(&mut self, count: u64) {
         self.recently_requested_count =
             self.recently_requested_count.saturating_add(count).min(MAX_RESERVED_VALUES / 2);
     }
 
     /// Halves the count of requested values, as time passes.
-    pub(crate) fn decay_demand(&mut self) {
+    pub(crate) fn decay_requested_count(&mut self) {
         self.recently_requested_count /= 2;
     }
 
@@ -227,18 +227,19 @@ impl SequenceAllocator {
     pub(crate) fn plan_refill_write(&self, count: u64, keeps_reserve: bool) -> Option<SequenceWrite> {
         let size = count.saturating_add(if keeps_reserve { self.full_reserve_size() } else { 0 });
         let block = self.current_value.next_block(&self.definition, size)?;
-        let added_values = block.count.min(size).saturating_sub(self.reserved_count);
-        (added_values > 0).then(|| SequenceWrite {
+        let newly_reserved_count = block.count.min(size).saturating_sub(self.reserved_count);
+        (newly_reserved_count > 0).then(|| SequenceWrite {
             expected_version: self.stored_version,
             value: block.end(),
-            added_values,
+            newly_reserved_count,
         })
     }
 
     /// Gives the reserve up, and returns the write that stores the exact state, unless that is stored.
     pub(crate) fn plan_flush_write(&mut self) -> Option<SequenceWrite> {
         self.reserved_count = 0;
-        let write = SequenceWrite { expected_version: self.stored_version, value: self.current_value, added_values: 0 };
+        let write =
+            SequenceWrite { expected_version: self.stored_version, value: self.current_value, newly_reserved_count: 0 };
         (self.current_value != self.stored_value).then_some(write)
     }
 
@@ -250,7 +251,7 @@ impl SequenceAllocator {
         );
         self.stored_version = commit_ts;
         self.stored_value = write.value;
-        self.reserved_count = self.reserved_count.saturating_add(write.added_values);
+        self.reserved_count = self.reserved_count.saturating_add(write.newly_reserved_count);
     }
 }
 
@@ -279,7 +280,7 @@ mod tests {
         allocator.on_commit(refill, Timestamp(3));
         assert_eq!([17, 1].map(|count| draw(&mut allocator, count)), [Some(refill.value.last), None]);
 
-        allocator.add_demand(u64::MAX);
+        allocator.count_requested_values(u64::MAX);
         assert_eq!(allocator.full_reserve_size(), 511, "a crash loses a small part of a short sequence");
     }
 }

@@ -147,7 +147,7 @@ impl BlockCache {
     /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as
     /// recorded under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
-        let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
+        let Some(written_keys) = self.finish_write_watch(watch, block) else { return };
         // The new block replaces the overlapping ones. They go even if the new one is not kept.
         self.remove_in(&block.range);
         if !block.has_cacheable_size(self.limits) || !self.evict_to_fit(block.bytes, now) {
@@ -173,7 +173,7 @@ impl BlockCache {
     /// Replaces the delta layer of `block`, if that block is still cached and there is memory for it. `delta` must
     /// cover the block's whole range, and come from a snapshot that was taken after the start of `watch`.
     pub fn offer_delta(&mut self, watch: u64, block: &Arc<Block>, delta: &Arc<DeltaLayer>, now: Instant) {
-        let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
+        let Some(written_keys) = self.finish_write_watch(watch, block) else { return };
         let Some(entry) = self.blocks_by_start.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block))
         else {
             return;
@@ -195,7 +195,7 @@ impl BlockCache {
     }
 
     /// Ends `watch` and returns the keys that it has recorded. Returns `None` if it may have missed a key of `block`.
-    fn take_watched_keys(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
+    fn finish_write_watch(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
         self.write_watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)).map(|(_, keys)| keys)
     }
 

@@ -117,7 +117,7 @@ struct BufferedWrite {
     older_versions: Vec<(u64, Write)>,
     move_history: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
-    /// [`Buffer::write_covered_key`]. A key that no other transaction can write counts as covered too.
+    /// [`Buffer::write_without_conflict_check`]. A key that no other transaction can write counts as covered too.
     is_covered_by_row_check: bool,
 }
 
@@ -234,7 +234,7 @@ impl Buffer {
 
     /// Takes a snapshot of the transaction's own writes for a statement. Until the result is dropped, the current
     /// values stay readable even if they are overwritten.
-    pub(crate) fn mark_statement(&self) -> UndoMark {
+    pub(crate) fn create_statement_mark(&self) -> UndoMark {
         self.statement_marks.create_mark_in_both(&self.undo_marks)
     }
 
@@ -409,7 +409,7 @@ impl Buffer {
 
     /// Sets or removes a key that relies on another key's conflict check, as an index entry relies on its row's. See
     /// `Txn::put_covered`.
-    pub(crate) fn write_covered_key(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
+    pub(crate) fn write_without_conflict_check(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         let is_covered = true;
         self.record_write(key, is_covered, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
@@ -433,7 +433,7 @@ impl Buffer {
         }
     }
 
-    pub(crate) fn has_covered_writes(&self) -> bool {
+    pub(crate) fn has_row_checked_writes(&self) -> bool {
         self.writes.values().any(|buffered| buffered.is_covered_by_row_check)
     }
 
@@ -632,8 +632,8 @@ impl Buffer {
     }
 }
 
-/// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `write_covered_key`).
-/// Only versions committed after `ts` conflict with these mutations.
+/// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see
+/// `write_without_conflict_check`). Only versions committed after `ts` conflict with these mutations.
 pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
     for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED_CHECK_TS_PLACEHOLDER) {
         mutation.seen_ts = ts.0;
@@ -741,7 +741,7 @@ mod tests {
     fn a_replaced_write_is_kept_while_a_view_reads_it() {
         let mut buffer = Buffer::default();
         buffer.put(b("a"), b("1")).unwrap();
-        let view = buffer.mark_statement();
+        let view = buffer.create_statement_mark();
         buffer.put(b("a"), b("22")).unwrap();
         buffer.delete(b("a")).unwrap();
         buffer.put(b("b"), b("1")).unwrap();

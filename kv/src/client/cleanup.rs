@@ -74,7 +74,7 @@ impl Client {
             let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
             let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
             let mut scan = LockScan::new(range.clone(), request, needs_dropped);
-            while self.resolve_page_with_retry(&mut scan, job).await {}
+            while self.resolve_next_lock_page(&mut scan, job).await {}
         })
     }
 
@@ -107,7 +107,7 @@ impl Client {
                         Some(end) => scan.resume_at(end),
                         None => true,
                     };
-                if !has_more || !self.resolve_page_with_retry(&mut scan, &job).await {
+                if !has_more || !self.resolve_next_lock_page(&mut scan, &job).await {
                     break 'pass;
                 }
 
@@ -119,9 +119,9 @@ impl Client {
     }
 
     /// Resolves the locks in the next page of the lock scan's results. Returns whether another page follows.
-    async fn resolve_page_with_retry(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
+    async fn resolve_next_lock_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
         loop {
-            match job.batch(self.try_resolve_page(scan)).await {
+            match job.batch(self.try_resolve_lock_page(scan)).await {
                 Ok(Some(next)) => return scan.resume_at(next),
                 // This part of the range had locks, whose owners may still be running. Scan it again.
                 Ok(None) => {}
@@ -133,7 +133,7 @@ impl Client {
     /// Fetches the next batch of locks. If none of them has to be resolved, returns the key at which the scan
     /// continues. Otherwise resolves them or waits briefly for their owners, and returns `None` so that the caller
     /// scans the same keys again.
-    async fn try_resolve_page(
+    async fn try_resolve_lock_page(
         &self,
         scan: &mut LockScan<impl Fn(&LockRecord) -> bool>,
     ) -> Result<Option<Bytes>, Error> {

@@ -67,7 +67,7 @@ struct ChangeIntervalReader {
     /// Whether the last round has completed some keys.
     has_made_progress: bool,
     /// When all stores were last asked, if they had no more to give.
-    last_drained_broadcast_at: Option<Instant>,
+    all_stores_drained_at: Option<Instant>,
     backoff: Backoff,
 }
 
@@ -91,7 +91,7 @@ impl Client {
             },
             buffered_changes: Vec::new(),
             has_made_progress: false,
-            last_drained_broadcast_at: None,
+            all_stores_drained_at: None,
             backoff: Backoff::LOCK,
         };
         let in_use = (since != Timestamp::ZERO).then(|| self.inner.active_timestamps.register(since));
@@ -197,7 +197,7 @@ impl ChangeIntervalReader {
         let mut round = FetchedChanges::default();
         // Once the stores have no more to give, the remaining keys are read region by region for a while.
         let broadcasts = self
-            .last_drained_broadcast_at
+            .all_stores_drained_at
             .is_none_or(|stores_exhausted_at| now.since(stores_exhausted_at) >= REBROADCAST_INTERVAL);
         let outcome = if broadcasts {
             self.read_from_stores(&mut round).await
@@ -210,7 +210,7 @@ impl ChangeIntervalReader {
 
         if broadcasts {
             let has_more = round.has_more && (round.has_made_progress || !round.blocking_locks_by_txn.is_empty());
-            self.last_drained_broadcast_at = (!has_more).then(|| self.client.inner.clock.now());
+            self.all_stores_drained_at = (!has_more).then(|| self.client.inner.clock.now());
         }
 
         let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
@@ -229,7 +229,7 @@ impl ChangeIntervalReader {
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn reject_future_end_ts(&self) -> Result<(), Error> {
         let until = self.remaining_query.until;
-        let recent = self.client.inner.recent_ts.lock().0;
+        let recent = self.client.inner.last_pd_timestamp.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         if until > now {
             return Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")));

@@ -16,7 +16,7 @@ use proto::{
 use super::{Client, read::unexpected_response_error};
 use crate::{
     Error,
-    jobs::{Job, supersedes},
+    jobs::{Job, makes_job_redundant},
 };
 
 /// A store that has not answered within this time is treated as down.
@@ -148,7 +148,7 @@ impl Client {
         let status = JobStatus { store_id: self.local_store().map_or(0, |store| store.0), ..job.status() };
 
         let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
-        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes(other, &status, interval)) {
+        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| makes_job_redundant(other, &status, interval)) {
             job.remove_without_history();
             return None;
         }

@@ -111,8 +111,8 @@ impl ClientConfig {
     /// Returns the lock TTL for a transaction with `keys` keys. It is longer for a large transaction, whose heartbeats
     /// queue behind its own writes, and which has more work to lose.
     fn lock_ttl_for(&self, keys: usize) -> Duration {
-        const KEYS_PER_LOCK_TTL: usize = 500;
-        self.lock_ttl * (keys / KEYS_PER_LOCK_TTL).clamp(1, 5) as u32
+        const KEYS_PER_LOCK_TTL_EXTENSION: usize = 500;
+        self.lock_ttl * (keys / KEYS_PER_LOCK_TTL_EXTENSION).clamp(1, 5) as u32
     }
 }
 
@@ -137,12 +137,12 @@ impl Default for ClientConfig {
 
 /// For each store, how many latest-version reads it had served when it last responded. Such reads have no timestamp, so
 /// the store uses this count to order a commit after them (`newest.rs`).
-type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
+type LatestReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
 /// What the stores have last reported in their responses, for use in later prewrites and reads.
 #[derive(Default)]
 struct StoreReports {
-    read_counts: Mutex<Arc<StoreReadCounts>>,
+    read_counts: Mutex<Arc<LatestReadCounts>>,
     clock_readings: Mutex<locks::lock_leases::StoreClockReadings>,
     speculation_history: Mutex<speculation::SpeculationHistory>,
     read_leases: read::leases::ReadLeases,
@@ -151,12 +151,12 @@ struct StoreReports {
 /// Runs transactions. Cheap to clone; clones share the region map.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<SharedClientState>,
     /// If set, counts the requests sent through this clone of the client, for EXPLAIN ANALYZE.
     round_trips: Option<RoundTrips>,
 }
 
-struct Inner {
+struct SharedClientState {
     rpc: Arc<dyn Rpc>,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -165,14 +165,14 @@ struct Inner {
     jitter: Jitter,
     lock_heartbeat: LockHeartbeat,
     active_timestamps: Arc<ActiveTimestamps>,
-    conflict_tracker: Arc<ConflictTracker>,
+    serializable_conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
-    recent_ts: Mutex<(Timestamp, Instant)>,
+    last_pd_timestamp: Mutex<(Timestamp, Instant)>,
     store_reports: StoreReports,
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     cached_store_ids: Mutex<Option<(Vec<StoreId>, Instant)>>,
-    hot_rows: ContendedRows,
-    job_scheduler: Arc<JobScheduler>,
+    contended_rows: ContendedRows,
+    maintenance_job_scheduler: Arc<JobScheduler>,
     config: ClientConfig,
 }
 
@@ -201,8 +201,8 @@ impl Client {
         spawner: Arc<dyn Spawn>,
         config: ClientConfig,
     ) -> Self {
-        let inner = Inner {
-            job_scheduler: JobScheduler::new(Arc::clone(&clock)),
+        let inner = SharedClientState {
+            maintenance_job_scheduler: JobScheduler::new(Arc::clone(&clock)),
             rpc,
             pd,
             clock,
@@ -211,18 +211,18 @@ impl Client {
             jitter: Jitter::new(config.seed),
             lock_heartbeat: LockHeartbeat::default(),
             active_timestamps: Arc::default(),
-            conflict_tracker: Arc::default(),
-            recent_ts: Mutex::default(),
+            serializable_conflicts: Arc::default(),
+            last_pd_timestamp: Mutex::default(),
             store_reports: StoreReports::default(),
             cached_store_ids: Mutex::default(),
-            hot_rows: ContendedRows::default(),
+            contended_rows: ContendedRows::default(),
             config,
         };
         Client { inner: Arc::new(inner), round_trips: None }
     }
 
-    pub(crate) fn conflict_tracker(&self) -> &Arc<ConflictTracker> {
-        &self.inner.conflict_tracker
+    pub(crate) fn serializable_conflicts(&self) -> &Arc<ConflictTracker> {
+        &self.inner.serializable_conflicts
     }
 
     fn speculation_history(&self) -> parking_lot::MutexGuard<'_, speculation::SpeculationHistory> {
@@ -236,7 +236,7 @@ impl Client {
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
         // The counts come first: all reads that they include are then older than the start timestamp.
-        let known_read_counts = self.store_read_counts();
+        let known_read_counts = self.latest_read_counts();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known_read_counts))
     }
 
@@ -245,7 +245,7 @@ impl Client {
     /// from PD, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
-        Some(Txn::new(self.clone(), start_ts, self.store_read_counts()).at_fresh_snapshot())
+        Some(Txn::new(self.clone(), start_ts, self.latest_read_counts()).at_fresh_snapshot())
     }
 
     /// Like [`Client::begin`], but does not wait for a remote PD if a prefetched timestamp can identify the transaction.
@@ -256,7 +256,7 @@ impl Client {
         let spare_ts = if pd.is_remote() { pd.spare_timestamp() } else { None };
         let Some(start_ts) = spare_ts else { return self.begin().await };
 
-        let mut txn = Txn::new(self.clone(), start_ts, self.store_read_counts());
+        let mut txn = Txn::new(self.clone(), start_ts, self.latest_read_counts());
         txn.snapshot = read::snapshot::LazyReadTs::prefetch(self);
         txn.inner.state.lock().start_snapshot = Some(txn.snapshot.clone());
         Ok(txn)
@@ -336,12 +336,12 @@ impl Client {
 
     /// The scheduler of this node's background work.
     pub fn jobs(&self) -> &Arc<JobScheduler> {
-        &self.inner.job_scheduler
+        &self.inner.maintenance_job_scheduler
     }
 
     /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
     /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
-    pub(crate) fn store_read_counts(&self) -> Arc<StoreReadCounts> {
+    pub(crate) fn latest_read_counts(&self) -> Arc<LatestReadCounts> {
         self.inner.store_reports.read_counts.lock().clone()
     }
 
@@ -350,10 +350,10 @@ impl Client {
         let requested_at = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
 
-        let mut recent = self.inner.recent_ts.lock();
+        let mut recent = self.inner.last_pd_timestamp.lock();
         // After a restart, the first timestamp tells the conflict tracker how recent its forgotten reads can be.
         if recent.0 == Timestamp::ZERO {
-            self.inner.conflict_tracker.note_first_timestamp(ts);
+            self.inner.serializable_conflicts.note_first_timestamp(ts);
         }
         if ts > recent.0 {
             *recent = (ts, requested_at);

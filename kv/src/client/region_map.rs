@@ -55,7 +55,7 @@ struct CachedRegion {
     next_voter_index: usize,
     /// Consecutive attempts that found no leader. After `PEER_PASSES_BEFORE_PD_LOOKUP` rounds over the peers, the entry
     /// is dropped and PD is asked.
-    leader_misses: usize,
+    failed_leader_attempts: usize,
     /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
     unresponsive_store: Option<UnresponsiveStore>,
 }
@@ -168,7 +168,8 @@ impl RegionMap {
 
         let (leader, term, next_voter_index) = leadership;
         let region = Arc::new(region);
-        let entry = CachedRegion { region, leader, term, next_voter_index, leader_misses: 0, unresponsive_store };
+        let entry =
+            CachedRegion { region, leader, term, next_voter_index, failed_leader_attempts: 0, unresponsive_store };
         self.regions_by_start.insert(entry.region.range.start.clone(), entry);
     }
 
@@ -176,7 +177,7 @@ impl RegionMap {
     pub fn on_answer(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
             entry.leader = Some(route.store);
-            entry.leader_misses = 0;
+            entry.failed_leader_attempts = 0;
             if entry.unresponsive_store.as_ref().is_some_and(|s| s.store == route.store) {
                 entry.unresponsive_store = None;
             }
@@ -288,14 +289,14 @@ impl RegionMap {
         }
 
         entry.leader = None;
-        entry.leader_misses += 1;
+        entry.failed_leader_attempts += 1;
         let candidates: Vec<StoreId> = entry.leader_candidates().collect();
         let position = candidates.iter().position(|&store| store == route.store);
         let next = position.map_or(entry.next_voter_index, |position| position + 1);
         entry.next_voter_index = next % candidates.len().max(1);
 
         // The cached peers may be outdated. Without the entry, the next request asks PD.
-        if entry.leader_misses >= PEER_PASSES_BEFORE_PD_LOOKUP * entry.region.peers.len().max(1) {
+        if entry.failed_leader_attempts >= PEER_PASSES_BEFORE_PD_LOOKUP * entry.region.peers.len().max(1) {
             self.invalidate_region(route);
         }
     }

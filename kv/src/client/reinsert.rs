@@ -77,7 +77,7 @@ impl Txn {
 
         // The snapshot still contains the deleted rows, so their values are kept beside the new ones.
         let old_rows = self
-            .read_client()
+            .round_trip_counting_client()
             .read_many(deleted_keys.keys().cloned().collect(), self.point_read_options(snapshot))
             .await?;
 
@@ -109,7 +109,7 @@ impl Txn {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp
                 // of the delete, when the key had no committed value.
                 None if self.has_spilled() => {
-                    self.read_client().read_at(key.clone(), self.point_read_options(deleted_at)).await?
+                    self.round_trip_counting_client().read_at(key.clone(), self.point_read_options(deleted_at)).await?
                 }
                 own_value => own_value.flatten(),
             };

@@ -110,11 +110,11 @@ impl Client {
 
     /// Fetches all regions of `range` from PD into the region map. PD lists regions only in key order.
     async fn cache_regions_of(&self, range: &KeyRange, backoff: &mut Backoff, deadline: Deadline) -> Result<(), Error> {
-        const REGIONS_PER_REQUEST: u32 = 128;
+        const REGIONS_PER_PD_LOOKUP: u32 = 128;
 
         let mut rest = range.clone();
         loop {
-            let statuses = match self.inner.pd.regions(&rest, REGIONS_PER_REQUEST).await {
+            let statuses = match self.inner.pd.regions(&rest, REGIONS_PER_PD_LOOKUP).await {
                 Ok(statuses) => statuses,
                 Err(error) => {
                     self.back_off(backoff, Duration::ZERO, deadline, &error.to_string()).await?;

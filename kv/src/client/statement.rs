@@ -20,8 +20,10 @@ impl Txn {
     /// later ones. If `self` is already limited to a statement's view, the clone inherits that view.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
-        let statement =
-            self.statement_start_mark().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.mark_statement());
+        let statement = self
+            .statement_start_mark()
+            .cloned()
+            .unwrap_or_else(|| self.inner.state.lock().buffer.create_statement_mark());
         Txn { statement_start: Some(statement), sees_all_own_writes: false, ..self.clone() }
     }
 

@@ -17,10 +17,10 @@ use proto::{KeyRange, StoreId, Timestamp};
 use raftstore::Instant;
 
 use super::{
-    Client, RoundTrips, StoreReadCounts,
+    Client, LatestReadCounts, RoundTrips,
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST_GENERATION},
-    commit::spill::{SpillReadView, SpillState},
+    commit::spill::{SpillState, VisibleSpilledWrites},
     locks::{held_locks::HeldRowLocks, row_locks::LockRelease},
     read::{
         PointReadOptions,
@@ -122,7 +122,7 @@ pub struct LockPlace(usize);
 /// serial order.
 #[derive(Clone)]
 pub struct Txn {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<SharedTxnState>,
     pub(crate) snapshot: LazyReadTs,
     /// The start of the statement that this clone of the transaction was made for, if any. The statement does not see
     /// later writes, unless `sees_all_own_writes` is set.
@@ -137,7 +137,7 @@ pub struct Txn {
     pub(crate) read_barrier: Option<ReadBarrier>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct SharedTxnState {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
     /// The timestamp of the transaction's first snapshot. It is `start_ts`, unless the snapshot was imported from
@@ -147,32 +147,32 @@ pub(crate) struct Inner {
     writer_id: AtomicU64,
     /// The number of results of [`Txn::new_writer_id`] so far.
     issued_writer_ids: AtomicU64,
-    pub(super) store_read_counts: Arc<StoreReadCounts>,
+    pub(super) latest_read_counts: Arc<LatestReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
     pub(super) read_source: ReadSource,
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) has_renewed_snapshot: AtomicBool,
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<MutableTxnState>,
     /// Ensures that only one batch of writes is spilled to the stores at a time.
     pub(crate) spill_mutex: tokio::sync::Mutex<()>,
     /// The other transaction of the same session, which runs a helper transaction for its advisory locks. Deadlock
     /// detection needs it, because neither transaction can release its locks while the other waits.
     paired_txn: OnceLock<PairedTxnId>,
     /// See [`Txn::attach`].
-    pub(super) caller_data: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
+    pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _ts_guard: TimestampGuard,
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct MutableTxnState {
     pub(crate) buffer: Buffer,
     pub(crate) locks: HeldRowLocks,
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
-    pub(crate) lock_verified_keys: BTreeSet<Bytes>,
+    pub(crate) keys_needing_lock_check: BTreeSet<Bytes>,
     /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
-    /// before its commit. Otherwise only the rows in `lock_verified_keys` are verified.
+    /// before its commit. Otherwise only the rows in `keys_needing_lock_check` are verified.
     pub(crate) verifies_locks_on_spill: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spill_state: Option<SpillState>,
@@ -194,7 +194,7 @@ pub(crate) struct State {
     pub(crate) has_ended: bool,
 }
 
-impl State {
+impl MutableTxnState {
     /// Returns the number of lock requests so far, with those that a speculation has deferred.
     fn lock_request_count(&self) -> usize {
         self.locks.request_count() + self.speculation_log.as_ref().map_or(0, |log| log.deferred_locks.len())
@@ -241,7 +241,7 @@ impl State {
     }
 }
 
-impl Inner {
+impl SharedTxnState {
     /// Returns how long the transaction's row locks live without a heartbeat.
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
@@ -264,9 +264,9 @@ impl Inner {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `read_counts` must be the result of a `Client::store_read_counts` call made
+    /// Creates a read-write transaction. `read_counts` must be the result of a `Client::latest_read_counts` call made
     /// before `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<StoreReadCounts>) -> Self {
+    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<LatestReadCounts>) -> Self {
         Self::with_start_ts(client, start_ts, Some(read_counts), ReadSource::Leader)
     }
 
@@ -279,26 +279,26 @@ impl Txn {
     fn with_start_ts(
         client: Client,
         start_ts: Timestamp,
-        read_counts: Option<Arc<StoreReadCounts>>,
+        read_counts: Option<Arc<LatestReadCounts>>,
         read_source: ReadSource,
     ) -> Self {
         let started_at = client.inner.clock.now();
         let in_use = client.inner.active_timestamps.register(start_ts);
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(SharedTxnState {
             client,
             start_ts,
             first_snapshot: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             issued_writer_ids: AtomicU64::new(0),
             read_only: read_counts.is_none(),
-            store_read_counts: read_counts.unwrap_or_default(),
+            latest_read_counts: read_counts.unwrap_or_default(),
             started_at,
             read_source,
             has_renewed_snapshot: AtomicBool::new(false),
             state: Mutex::default(),
             spill_mutex: tokio::sync::Mutex::default(),
             paired_txn: OnceLock::new(),
-            caller_data: OnceLock::new(),
+            attachment: OnceLock::new(),
             _ts_guard: in_use,
         });
 
@@ -394,7 +394,7 @@ impl Txn {
             // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
             // whether those reads follow a lock.
             Some(log) => {
-                log.has_snapshot_after_lock |= !log.deferred_locks.is_empty();
+                log.has_new_snapshot_after_lock |= !log.deferred_locks.is_empty();
                 LazyReadTs::at(NEWEST_TS)
             }
             None => LazyReadTs::deferred(),
@@ -409,7 +409,7 @@ impl Txn {
 
     /// Returns the client to use for reads and row locks. Under EXPLAIN ANALYZE, it counts its requests in
     /// `round_trips`.
-    pub(crate) fn read_client(&self) -> Cow<'_, Client> {
+    pub(crate) fn round_trip_counting_client(&self) -> Cow<'_, Client> {
         match &self.round_trips {
             None => Cow::Borrowed(&self.inner.client),
             trips => Cow::Owned(Client { round_trips: trips.clone(), ..self.inner.client.clone() }),
@@ -427,7 +427,7 @@ impl Txn {
     }
 
     /// Locks and returns the transaction's state. Fails with [`Error::Aborted`] if the transaction has ended.
-    pub(crate) fn state(&self) -> Result<MutexGuard<'_, State>, Error> {
+    pub(crate) fn state(&self) -> Result<MutexGuard<'_, MutableTxnState>, Error> {
         let state = self.inner.state.lock();
         if state.has_ended { Err(Error::Aborted) } else { Ok(state) }
     }
@@ -466,7 +466,9 @@ impl Txn {
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
                 let read_ts = self.read_ts().await?;
-                self.read_client().read_at(Bytes::copy_from_slice(key), self.point_read_options(read_ts)).await
+                self.round_trip_counting_client()
+                    .read_at(Bytes::copy_from_slice(key), self.point_read_options(read_ts))
+                    .await
             }
         }
     }
@@ -476,7 +478,9 @@ impl Txn {
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
-            None if self.read_ts_taken().is_none() && !self.has_spilled() => self.read_client().read_latest(key).await,
+            None if self.read_ts_taken().is_none() && !self.has_spilled() => {
+                self.round_trip_counting_client().read_latest(key).await
+            }
             None => self.get(key).await,
         }
     }
@@ -520,7 +524,9 @@ impl Txn {
         let pairs = if requested_keys.is_empty() {
             Vec::new()
         } else {
-            self.read_client().read_many(requested_keys, self.point_read_options(self.read_ts().await?)).await?
+            self.round_trip_counting_client()
+                .read_many(requested_keys, self.point_read_options(self.read_ts().await?))
+                .await?
         };
 
         // If the keys were sorted and all exist, the answer already has the caller's order.
@@ -550,9 +556,9 @@ impl Txn {
         };
 
         let serializable_txn = is_serializable.then(|| self.inner.clone());
-        let spill_view = SpillReadView::new(self.inner.clone(), mark);
+        let spill_view = VisibleSpilledWrites::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.read_source);
-        let client = self.read_client().into_owned();
+        let client = self.round_trip_counting_client().into_owned();
         Scan::new(client, snapshot, options, own_writes, serializable_txn, spill_view).with_speculation(self)
     }
 
@@ -622,12 +628,12 @@ impl Txn {
     /// key's lock and conflict check protect both. So this key needs no lock, and other transactions' earlier writes of
     /// it cause no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.write_to_buffer(|buffer| buffer.write_covered_key(key, Some(value)))
+        self.write_to_buffer(|buffer| buffer.write_without_conflict_check(key, Some(value)))
     }
 
     /// Deletes a key without a lock or conflict check of its own, such as an index entry; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
-        self.write_to_buffer(|buffer| buffer.write_covered_key(key, None))
+        self.write_to_buffer(|buffer| buffer.write_without_conflict_check(key, None))
     }
 
     /// Deletes `key` because its row is moving; the caller writes the row under `new_key` next. Transactions that wait
@@ -670,7 +676,7 @@ impl Txn {
         // (`Txn::guard_spills`).
         let is_locked = |key: &Bytes| state.spill_state.is_none() || state.locks.commit_ts_at_lock(key).is_some();
         state
-            .lock_verified_keys
+            .keys_needing_lock_check
             .extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
     }
 
@@ -680,7 +686,7 @@ impl Txn {
             let mut state = self.inner.state.lock();
             // A speculative statement cannot give up single locks, so it is marked as failed, and will run again.
             _ = state.forbid_speculation();
-            let released = state.locks.take_keys_since(keys, place.0);
+            let released = state.locks.take_keys_requested_since(keys, place.0);
             state.track_unlocked_rows_as_reads(released.values().flatten());
             released
         };
@@ -690,7 +696,7 @@ impl Txn {
     /// Takes the row locks on `keys` out of the transaction, so that they can outlive it. They are held until the
     /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
-        let rows = self.inner.state.lock().locks.take_keys_since(keys, 0);
+        let rows = self.inner.state.lock().locks.take_keys_requested_since(keys, 0);
         DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, keys_by_store: rows }
     }
 
@@ -751,7 +757,7 @@ impl Txn {
                 log.deferred_locks.truncate(deferred_count);
             }
 
-            let released = state.locks.take_requested_since(place.0);
+            let released = state.locks.take_locks_requested_since(place.0);
             let downgrade = state.locks.undo_upgrades_since(place.0);
             state.track_unlocked_rows_as_reads(
                 released.values().chain(downgrade.keys_by_store_and_mode.values()).flatten(),

@@ -81,18 +81,18 @@ impl FeedIndex {
 
     /// Forgets what it knew about `range`, whose contents a Raft snapshot has replaced.
     pub(crate) fn on_snapshot_applied(&mut self, range: &KeyRange) {
-        self.version_log.zone_map.mark_bounds_unknown(range);
+        self.version_log.zone_map.mark_max_ts_unknown(range);
         self.lock_index.mark_range_unknown(range);
     }
 
-    /// Returns a token for [`FeedIndex::set_unknown_bounds`] if the engine has versions whose age is unknown.
-    pub(crate) fn unknown_bounds_token(&self) -> Option<u64> {
-        self.version_log.zone_map.unknown_bounds_token()
+    /// Returns a token for [`FeedIndex::fill_unknown_max_ts`] if the engine has versions whose age is unknown.
+    pub(crate) fn unknown_max_ts_token(&self) -> Option<u64> {
+        self.version_log.zone_map.unknown_max_ts_token()
     }
 
     /// Records that the versions of unknown age are no newer than `fresh`, which PD has issued after `token` was taken.
-    pub(crate) fn set_unknown_bounds(&mut self, token: u64, fresh: Timestamp) {
-        self.version_log.zone_map.set_unknown_bounds(token, fresh);
+    pub(crate) fn fill_unknown_max_ts(&mut self, token: u64, fresh: Timestamp) {
+        self.version_log.zone_map.fill_unknown_max_ts(token, fresh);
     }
 
     /// Lets catch-up scans skip the rest of a table if only the region with this range is written.
@@ -109,13 +109,13 @@ impl FeedIndex {
         self.max_ingested_ts = self.max_ingested_ts.max(ts);
     }
 
-    /// Like [`FeedIndex::version_hints`], but `None` if ingested files may have versions in the interval too.
-    pub(crate) fn complete_version_hints(&self, query: &FeedQuery) -> Option<VersionLocations> {
-        (self.max_ingested_ts <= query.since).then(|| self.version_log.version_hints(query))
+    /// Like [`FeedIndex::version_locations`], but `None` if ingested files may have versions in the interval too.
+    pub(crate) fn complete_version_locations(&self, query: &FeedQuery) -> Option<VersionLocations> {
+        (self.max_ingested_ts <= query.since).then(|| self.version_log.version_locations(query))
     }
 
     /// Returns where the versions of `query` can be, in an engine snapshot that was taken before this call.
-    pub(crate) fn version_hints(&self, query: &FeedQuery) -> VersionLocations {
-        self.version_log.version_hints(query)
+    pub(crate) fn version_locations(&self, query: &FeedQuery) -> VersionLocations {
+        self.version_log.version_locations(query)
     }
 }

@@ -48,7 +48,7 @@ struct ConsecutiveLocks {
 }
 
 /// Adds a lock to the last of `runs`, or begins a new run with it.
-fn add_to_runs(runs: &mut Vec<ConsecutiveLocks>, owner: Timestamp, key: &[u8]) {
+fn extend_consecutive_locks(runs: &mut Vec<ConsecutiveLocks>, owner: Timestamp, key: &[u8]) {
     let is_same_index = |other: &[u8]| other.get(..keyspace::PREFIX_LEN) == key.get(..keyspace::PREFIX_LEN);
     match runs.last_mut() {
         Some(run) if run.owner == owner && &run.last_key[..] <= key && is_same_index(&run.last_key) => {
@@ -104,7 +104,7 @@ impl LockIndex {
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
                     // Spilled locks, and any beyond the list's limit, are tracked by key range.
                     Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed_locks => {
-                        add_to_runs(&mut runs, lock.start_ts, key);
+                        extend_consecutive_locks(&mut runs, lock.start_ts, key);
                     }
                     Some(lock) => _ = self.listed_locks.insert(Bytes::copy_from_slice(key), lock),
                     None => {}
@@ -119,7 +119,7 @@ impl LockIndex {
         }
 
         for run in runs {
-            self.add_run(run);
+            self.add_consecutive_locks(run);
         }
     }
 
@@ -129,12 +129,12 @@ impl LockIndex {
     }
 
     /// Returns where locks can block `query`.
-    pub(crate) fn lock_hints(&self, query: &FeedQuery) -> BlockingLockHints {
+    pub(crate) fn possible_lock_locations(&self, query: &FeedQuery) -> PossibleLockLocations {
         let extents = self
             .lock_ranges_by_txn
             .iter()
             .filter(|(owner, _)| **owner == UNKNOWN_OWNER || query.must_wait_for_txn(**owner, **owner));
-        BlockingLockHints {
+        PossibleLockLocations {
             keys: self.blocking_keys(query).cloned().collect(),
             lock_ranges_by_txn: extents.map(|(owner, extent)| (*owner, extent.clone())).collect(),
         }
@@ -154,8 +154,8 @@ impl LockIndex {
         self.lock_ranges_by_txn.retain(|_, extent| !extent.ranges.is_empty());
 
         // The locks that the scans have found are still there, so their ranges come back.
-        for run in scans.into_iter().flat_map(|scan| scan.found_runs) {
-            self.add_run(run);
+        for run in scans.into_iter().flat_map(|scan| scan.found_consecutive_locks) {
+            self.add_consecutive_locks(run);
         }
     }
 
@@ -168,7 +168,10 @@ impl LockIndex {
 
     /// Adds the key range of consecutive locks to their transaction's extent (the ranges where it may have locks).
     /// Within one table index, the extent's ranges are joined into one.
-    fn add_run(&mut self, ConsecutiveLocks { owner, first_key: first, last_key: mut last }: ConsecutiveLocks) {
+    fn add_consecutive_locks(
+        &mut self,
+        ConsecutiveLocks { owner, first_key: first, last_key: mut last }: ConsecutiveLocks,
+    ) {
         let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
         // The zero byte makes the range's exclusive end the key just after `last`.
         last.push(0);
@@ -201,18 +204,19 @@ impl LockIndex {
 
 /// Where locks can block one request.
 #[derive(Default)]
-pub(crate) struct BlockingLockHints {
+pub(crate) struct PossibleLockLocations {
     /// Sorted.
     keys: Vec<Bytes>,
     lock_ranges_by_txn: Vec<(Timestamp, TxnLockRanges)>,
 }
 
-/// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found_runs`.
+/// The result of scanning a part of an extent: the transaction has no locks in `range` except those in
+/// `found_consecutive_locks`.
 pub(crate) struct ScannedLockRange {
     owner: Timestamp,
     revision: u64,
     range: KeyRange,
-    found_runs: Vec<ConsecutiveLocks>,
+    found_consecutive_locks: Vec<ConsecutiveLocks>,
 }
 
 /// The key at which a page must end.
@@ -226,7 +230,7 @@ pub(super) struct PageEnd {
 pub(super) struct BlockingLockSearch<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     pub(super) query: &'a FeedQuery,
-    pub(super) hints: &'a BlockingLockHints,
+    pub(super) hints: &'a PossibleLockLocations,
     /// Maximum number of records that one scan examines.
     pub(super) max_records: usize,
     /// The number of records that scans have examined.
@@ -236,7 +240,7 @@ pub(super) struct BlockingLockSearch<'a> {
 
 impl BlockingLockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
-    pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
+    pub(super) fn first_possibly_blocked_key(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
         let hints = self.hints;
         let mut page_end = None;
         // First try the locks that are listed by key. They are sorted, so the first that blocks is the earliest.
@@ -256,7 +260,12 @@ impl BlockingLockSearch<'_> {
                     Some(page_end) if range.contains(&page_end.key) => range.end = page_end.key.clone(),
                     _ => {}
                 }
-                let scan = ScannedLockRange { owner: *owner, revision: extent.revision, range, found_runs: Vec::new() };
+                let scan = ScannedLockRange {
+                    owner: *owner,
+                    revision: extent.revision,
+                    range,
+                    found_consecutive_locks: Vec::new(),
+                };
                 page_end = self.scan_lock_range(scan)?.or(page_end);
             }
         }
@@ -296,7 +305,7 @@ impl BlockingLockSearch<'_> {
                     break;
                 }
                 if scan.owner == UNKNOWN_OWNER || scan.owner == lock.start_ts {
-                    add_to_runs(&mut scan.found_runs, lock.start_ts, key);
+                    extend_consecutive_locks(&mut scan.found_consecutive_locks, lock.start_ts, key);
                 }
             }
             is_valid = cursor.next()?;

@@ -9,7 +9,7 @@ use raftstore::engine::{Cursor, Snapshot};
 
 use super::{
     FeedLimits, FeedQuery,
-    lock_index::{BlockingLockHints, BlockingLockSearch, PageEnd, ScannedLockRange},
+    lock_index::{BlockingLockSearch, PageEnd, PossibleLockLocations, ScannedLockRange},
     range_set::RangeSet,
     version_log::{ChunkMergeCursor, VersionLocations},
 };
@@ -20,9 +20,9 @@ use crate::{
 
 /// The number of records that the cursor steps over on its way to a listed version, before it seeks. Listed versions
 /// are mostly either adjacent or far apart.
-const STEPS_BEFORE_SEEK_TO_LISTED: usize = 2;
+const STEPS_BEFORE_SEEK_TO_LOGGED: usize = 2;
 /// The size of the buffers that keys and values are sliced from, so that many changes share one allocation.
-const SHARED_BUFFER_BYTES: usize = 16 << 10;
+const ARENA_BYTES: usize = 16 << 10;
 
 /// Reads the changes of one request, region by region in key order, until the response is full.
 pub(crate) struct PageReader<'a> {
@@ -30,8 +30,8 @@ pub(crate) struct PageReader<'a> {
     query: &'a FeedQuery,
     limits: FeedLimits,
     lock_search: BlockingLockSearch<'a>,
-    listed_versions: ChunkMergeCursor<'a>,
-    unlisted_ranges: &'a RangeSet,
+    logged_versions: ChunkMergeCursor<'a>,
+    ranges_to_scan: &'a RangeSet,
     /// The number of versions examined so far.
     visited_versions: usize,
     /// The size of the changes read so far, in bytes.
@@ -42,7 +42,7 @@ pub(crate) struct PageReader<'a> {
 impl<'a> PageReader<'a> {
     /// Creates a reader. `locks` must have been taken before `snapshot`, and `versions` after it.
     pub(crate) fn new(
-        locks: &'a BlockingLockHints,
+        locks: &'a PossibleLockLocations,
         snapshot: &'a dyn Snapshot,
         versions: &'a VersionLocations,
         query: &'a FeedQuery,
@@ -61,8 +61,8 @@ impl<'a> PageReader<'a> {
                 visited_records: 0,
                 scanned_ranges: Vec::new(),
             },
-            listed_versions: versions.versions_in_interval(query),
-            unlisted_ranges: &versions.unlisted_ranges,
+            logged_versions: versions.versions_in_interval(query),
+            ranges_to_scan: &versions.ranges_to_scan,
             visited_versions: 0,
             bytes: 0,
             arena: BytesMut::new(),
@@ -106,7 +106,7 @@ impl<'a> PageReader<'a> {
         }
 
         // Versions are read only up to the first blocking lock, which may still become a change.
-        let page_end = self.lock_search.first_page_end(&part)?;
+        let page_end = self.lock_search.first_possibly_blocked_key(&part)?;
         match &page_end {
             Some(end) if end.key <= part.start => return Ok(page_end),
             Some(end) => part.end = end.key.clone(),
@@ -120,13 +120,13 @@ impl<'a> PageReader<'a> {
     /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response
     /// has become full.
     fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
-        let mut unlisted_ranges = self.unlisted_ranges.intersection_with(part).peekable();
+        let mut ranges_to_scan = self.ranges_to_scan.intersection_with(part).peekable();
         let mut versions = None;
         let mut from = part.start.clone();
         loop {
             // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
-            let listed_key = self.listed_versions.first_key_from(&from).filter(|key| part.contains(key));
-            let unlisted_range = unlisted_ranges.next_if(|range| listed_key.is_none_or(|key| range.start <= *key));
+            let listed_key = self.logged_versions.first_key_from(&from).filter(|key| part.contains(key));
+            let unlisted_range = ranges_to_scan.next_if(|range| listed_key.is_none_or(|key| range.start <= *key));
             let (start, end) = match (unlisted_range, listed_key) {
                 (Some(range), _) => (range.start.max(from), range.end),
                 (None, Some(key)) => {
@@ -141,7 +141,7 @@ impl<'a> PageReader<'a> {
                 Some(versions) => versions,
                 none => none.insert(ForwardVersionCursor::open(self.snapshot, part, &start)?),
             };
-            versions.advance_to(&start, STEPS_BEFORE_SEEK_TO_LISTED)?;
+            versions.advance_to(&start, STEPS_BEFORE_SEEK_TO_LOGGED)?;
             while let Some(engine_key) = versions.key().filter(|key| end.is_empty() || *key < &end[..]) {
                 if self.is_full() {
                     return Ok(Some(Bytes::copy_from_slice(engine_key)));
@@ -218,7 +218,7 @@ impl<'a> PageReader<'a> {
             return Bytes::new();
         }
         if self.arena.capacity() < bytes.len() {
-            self.arena = BytesMut::with_capacity(SHARED_BUFFER_BYTES.max(bytes.len()));
+            self.arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
         }
         self.bytes += bytes.len();
         self.arena.extend_from_slice(bytes);

@@ -157,7 +157,7 @@ impl VersionLog {
     }
 
     /// Returns where the versions in the interval of `query` can be.
-    pub(super) fn version_hints(&self, query: &FeedQuery) -> VersionLocations {
+    pub(super) fn version_locations(&self, query: &FeedQuery) -> VersionLocations {
         let mut chunks = Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps(query)).cloned());
         if self.open_chunk.overlaps(query) {
             // The open chunk still grows, so the reader gets a copy of its keys.
@@ -167,7 +167,7 @@ impl VersionLog {
             }
             chunks.push(Arc::new(copy));
         }
-        VersionLocations { chunks, unlisted_ranges: self.zone_map.ranges_newer_than(query.since) }
+        VersionLocations { chunks, ranges_to_scan: self.zone_map.ranges_newer_than(query.since) }
     }
 }
 
@@ -175,14 +175,14 @@ impl VersionLog {
 pub(crate) struct VersionLocations {
     chunks: Vec<Arc<VersionKeyChunk>>,
     /// The engine keys that must be scanned, because the chunks may lack some of their versions.
-    pub(super) unlisted_ranges: RangeSet,
+    pub(super) ranges_to_scan: RangeSet,
 }
 
 impl VersionLocations {
     /// Returns whether the engine keys `range` may have a version in the interval of `query`.
     pub(crate) fn may_have_version(&self, range: &proto::KeyRange, query: &FeedQuery) -> bool {
         let is_match = |key: &[u8]| query.includes_commit_ts(commit_ts_of(key)) && range.contains(key);
-        self.unlisted_ranges.overlaps(range) || self.chunks.iter().any(|chunk| chunk.iter().any(is_match))
+        self.ranges_to_scan.overlaps(range) || self.chunks.iter().any(|chunk| chunk.iter().any(is_match))
     }
 
     /// Returns a cursor over the listed versions in the interval of `query`.
@@ -235,7 +235,7 @@ mod tests {
 
         let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
         assert!(log.full_chunks.len() > 1);
-        assert_eq!(log.version_hints(&query).chunks.len(), 1);
+        assert_eq!(log.version_locations(&query).chunks.len(), 1);
     }
 
     proptest! {
@@ -246,7 +246,7 @@ mod tests {
             memory_bytes in 0..4000usize,
         ) {
             let mut log = VersionLog::new(memory_bytes);
-            log.zone_map.set_unknown_bounds(0, Timestamp::ZERO);
+            log.zone_map.fill_unknown_max_ts(0, Timestamp::ZERO);
             let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
             for key in &keys {
                 log.push(key);
@@ -254,7 +254,7 @@ mod tests {
             prop_assert!(log.bytes <= memory_bytes);
 
             let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
-            let hints = log.version_hints(&query);
+            let hints = log.version_locations(&query);
             let mut cursor = hints.versions_in_interval(&query);
             let mut listed = Vec::new();
             let mut from = Vec::new();
@@ -264,9 +264,9 @@ mod tests {
                 listed.push(key);
             }
             for key in keys.iter().filter(|key| query.includes_commit_ts(commit_ts_of(key))) {
-                prop_assert!(listed.contains(&&key[..]) || hints.unlisted_ranges.contains(key));
+                prop_assert!(listed.contains(&&key[..]) || hints.ranges_to_scan.contains(key));
             }
-            prop_assert!(hints.unlisted_ranges.is_empty() || keys.len() * 17 > memory_bytes);
+            prop_assert!(hints.ranges_to_scan.is_empty() || keys.len() * 17 > memory_bytes);
         }
     }
 }

@@ -37,12 +37,12 @@ pub(super) struct ZoneMap {
     last_updated_zone_index: usize,
     /// How often a bound has become unknown.
     reset_count: u64,
-    has_unknown_bounds: bool,
+    has_unknown_max_ts: bool,
 }
 
 impl Default for ZoneMap {
     fn default() -> Self {
-        ZoneMap { zones: vec![Zone::default()], last_updated_zone_index: 0, reset_count: 0, has_unknown_bounds: true }
+        ZoneMap { zones: vec![Zone::default()], last_updated_zone_index: 0, reset_count: 0, has_unknown_max_ts: true }
     }
 }
 
@@ -77,23 +77,23 @@ impl ZoneMap {
     }
 
     /// Makes the bounds of `range` unknown.
-    pub(super) fn mark_bounds_unknown(&mut self, range: &KeyRange) {
+    pub(super) fn mark_max_ts_unknown(&mut self, range: &KeyRange) {
         self.split_at_boundaries(range);
         for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start)) {
             zone.is_max_ts_known = false;
         }
         self.reset_count += 1;
-        self.has_unknown_bounds = true;
+        self.has_unknown_max_ts = true;
     }
 
-    /// If some bounds are unknown, returns the token for [`ZoneMap::set_unknown_bounds`].
-    pub(super) fn unknown_bounds_token(&self) -> Option<u64> {
-        self.has_unknown_bounds.then_some(self.reset_count)
+    /// If some bounds are unknown, returns the token for [`ZoneMap::fill_unknown_max_ts`].
+    pub(super) fn unknown_max_ts_token(&self) -> Option<u64> {
+        self.has_unknown_max_ts.then_some(self.reset_count)
     }
 
     /// Sets the unknown bounds to `fresh`, which PD must have issued after `token` was taken. Does nothing if more
     /// bounds have become unknown since.
-    pub(super) fn set_unknown_bounds(&mut self, token: u64, fresh: Timestamp) {
+    pub(super) fn fill_unknown_max_ts(&mut self, token: u64, fresh: Timestamp) {
         if token != self.reset_count {
             return;
         }
@@ -101,7 +101,7 @@ impl ZoneMap {
             zone.max_commit_ts = zone.max_commit_ts.max(fresh);
             zone.is_max_ts_known = true;
         }
-        self.has_unknown_bounds = false;
+        self.has_unknown_max_ts = false;
     }
 
     /// Returns the engine keys that may have unlisted versions above `since`.
@@ -151,7 +151,7 @@ mod tests {
 
     fn bounded_at(ts: u64) -> ZoneMap {
         let mut zones = ZoneMap::default();
-        zones.set_unknown_bounds(zones.unknown_bounds_token().unwrap(), Timestamp(ts));
+        zones.fill_unknown_max_ts(zones.unknown_max_ts_token().unwrap(), Timestamp(ts));
         zones
     }
 
@@ -179,15 +179,15 @@ mod tests {
         let first = KeyRange::new("a", "b");
         let second = KeyRange::new("x", "");
 
-        zones.mark_bounds_unknown(&first);
-        let token = zones.unknown_bounds_token().unwrap();
-        zones.mark_bounds_unknown(&second);
-        zones.set_unknown_bounds(token, Timestamp(20));
+        zones.mark_max_ts_unknown(&first);
+        let token = zones.unknown_max_ts_token().unwrap();
+        zones.mark_max_ts_unknown(&second);
+        zones.fill_unknown_max_ts(token, Timestamp(20));
         assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
 
-        zones.set_unknown_bounds(zones.unknown_bounds_token().unwrap(), Timestamp(30));
+        zones.fill_unknown_max_ts(zones.unknown_max_ts_token().unwrap(), Timestamp(30));
         assert_eq!((newer(&zones, 29), newer(&zones, 30)), (vec![first, second], vec![]));
-        assert_eq!(zones.unknown_bounds_token(), None);
+        assert_eq!(zones.unknown_max_ts_token(), None);
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(crate) enum GraphBuildNeed {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum GraphPhase {
     Building,
     Ready,
     /// Ready, while a task takes in the changed keys.
@@ -58,7 +58,7 @@ struct GraphEntry<G> {
     tracked_range: KeyRange,
     /// The key below which the build has added all entries.
     built_end_key: Bytes,
-    phase: Phase,
+    phase: GraphPhase,
     /// The changed keys, each with the number of its last write.
     changed_keys: BTreeMap<Bytes, u64>,
     changed_bytes: usize,
@@ -74,7 +74,7 @@ pub(crate) struct GraphCache<G> {
     memory_bytes: usize,
     entries: BTreeMap<GraphId, GraphEntry<G>>,
     /// Numbers the graphs and the writes.
-    last_sequence: u64,
+    last_sequence_number: u64,
 }
 
 impl<G> Default for GraphCache<G> {
@@ -105,14 +105,14 @@ impl<G> GraphEntry<G> {
     }
 
     fn is_idle(&self, now: Instant) -> bool {
-        self.phase == Phase::Ready && now.since(self.last_used) >= EVICTION_GRACE_PERIOD
+        self.phase == GraphPhase::Ready && now.since(self.last_used) >= EVICTION_GRACE_PERIOD
     }
 }
 
 impl<G> GraphCache<G> {
     /// Creates an empty cache that may use `memory_bytes`.
     pub fn new(memory_bytes: usize) -> Self {
-        GraphCache { memory_bytes, entries: BTreeMap::new(), last_sequence: 0 }
+        GraphCache { memory_bytes, entries: BTreeMap::new(), last_sequence_number: 0 }
     }
 
     /// Memory of all graphs, in bytes.
@@ -146,12 +146,12 @@ impl<G> GraphCache<G> {
 
     /// Records a write of `key` in each graph whose range contains it. Searches then read the key from the row store.
     fn mark_changed(&mut self, key: &[u8]) {
-        self.last_sequence += 1;
+        self.last_sequence_number += 1;
         let mut has_overflow = false;
         for (_, entry) in
             self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.tracked_range.contains(key))
         {
-            entry.mark_changed(key, self.last_sequence);
+            entry.mark_changed(key, self.last_sequence_number);
             has_overflow |= entry.changed_keys.len() > MAX_CHANGED_KEYS;
         }
         // A graph that is this far behind is dropped, which bounds the memory for changed keys.
@@ -172,7 +172,7 @@ impl<G> GraphCache<G> {
 
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
     pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
-        let serves = |entry: &GraphEntry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
+        let serves = |entry: &GraphEntry<G>| entry.phase != GraphPhase::Building && entry.tracked_range.contains(key);
         let mut serving_graphs = self.entries.range(graph_ids_of_index(key)).rev().filter(|(_, entry)| serves(entry));
         let id = *serving_graphs.find(|(_, entry)| *entry.index_spec == *index)?.0;
 
@@ -194,7 +194,7 @@ impl<G> GraphCache<G> {
 
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
     pub fn ready_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
-        let ready_graphs = self.entries.iter().filter(|(_, entry)| entry.phase != Phase::Building);
+        let ready_graphs = self.entries.iter().filter(|(_, entry)| entry.phase != GraphPhase::Building);
         let parts = ready_graphs
             .filter_map(|(id, entry)| Some((id.0, (entry.tracked_range.intersect(range)?, entry.index_spec.clone()))));
         // Of the graphs of one index, the newest comes last and replaces the others.
@@ -202,9 +202,9 @@ impl<G> GraphCache<G> {
     }
 
     /// Lets the builds that have not reached the region boundary `key` yet end there, so that a split wastes no work.
-    fn end_builds_at_boundary(&mut self, key: &Bytes) {
+    fn truncate_builds_at_split(&mut self, key: &Bytes) {
         for (_, entry) in
-            self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == Phase::Building)
+            self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == GraphPhase::Building)
         {
             if entry.built_end_key < *key && entry.planned_range.contains(key) {
                 entry.planned_range.end = key.clone();
@@ -215,14 +215,14 @@ impl<G> GraphCache<G> {
     /// Decides whether to build a graph for `range`, which is one region's part of an index.
     pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphBuildNeed {
         // The region may have been split since a build of a larger range began.
-        self.end_builds_at_boundary(&range.start);
-        self.end_builds_at_boundary(&range.end);
+        self.truncate_builds_at_split(&range.start);
+        self.truncate_builds_at_split(&range.end);
 
         let is_own = |entry: &&GraphEntry<G>| entry.planned_range == *range && *entry.index_spec == *index;
         if let Some(entry) =
             self.entries.range(graph_ids_of_index(&range.start)).rev().map(|(_, entry)| entry).find(is_own)
         {
-            if entry.phase == Phase::Building {
+            if entry.phase == GraphPhase::Building {
                 return GraphBuildNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
@@ -234,7 +234,7 @@ impl<G> GraphCache<G> {
         }
 
         // Each build occupies a thread, and starts only if a quarter of the memory is free.
-        if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_CONCURRENT_BUILDS {
+        if self.entries.values().filter(|entry| entry.phase == GraphPhase::Building).count() >= MAX_CONCURRENT_BUILDS {
             return GraphBuildNeed::Wait;
         }
         if self.evict_idle_graphs(self.memory_bytes / 4 * 3, now) {
@@ -253,17 +253,17 @@ impl<G> GraphCache<G> {
     /// that the graph is built from.
     pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
         self.entries
-            .retain(|_, entry| entry.phase != Phase::Building || entry.planned_range.intersect(range).is_none());
+            .retain(|_, entry| entry.phase != GraphPhase::Building || entry.planned_range.intersect(range).is_none());
 
-        self.last_sequence += 1;
-        let id = (graph_ids_of_index(&range.start).start().0, self.last_sequence);
+        self.last_sequence_number += 1;
+        let id = (graph_ids_of_index(&range.start).start().0, self.last_sequence_number);
         let entry = GraphEntry {
             graph,
             index_spec: Bytes::copy_from_slice(index),
             planned_range: range.clone(),
             tracked_range: range.clone(),
             built_end_key: range.start.clone(),
-            phase: Phase::Building,
+            phase: GraphPhase::Building,
             changed_keys: BTreeMap::new(),
             changed_bytes: 0,
             graph_bytes: 0,
@@ -285,14 +285,14 @@ impl<G> GraphCache<G> {
         locked_keys: &[Bytes],
         now: Instant,
     ) -> Option<KeyRange> {
-        self.last_sequence += 1;
+        self.last_sequence_number += 1;
         let entry = self.entries.get_mut(&id)?;
         entry.built_end_key = built_up_to;
         entry.graph_bytes = graph_bytes;
         entry.last_used = now;
         // A locked key may get a new version, so searches must read it from the row store.
         for key in locked_keys {
-            entry.mark_changed(key, self.last_sequence);
+            entry.mark_changed(key, self.last_sequence_number);
         }
 
         let rest = KeyRange::new(entry.built_end_key.clone(), entry.planned_range.end.clone());
@@ -310,7 +310,7 @@ impl<G> GraphCache<G> {
     /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
     pub fn end_build(&mut self, id: GraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        entry.phase = Phase::Ready;
+        entry.phase = GraphPhase::Ready;
         entry.tracked_range.end = entry.built_end_key.clone();
 
         let planned_range = entry.planned_range.clone();
@@ -326,11 +326,11 @@ impl<G> GraphCache<G> {
     /// Returns whether a task should now take the changed keys in `range` into a graph. It must call `end_update`.
     pub fn begin_update(&mut self, id: GraphId, range: &KeyRange, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
-        let is_due = entry.phase == Phase::Ready
+        let is_due = entry.phase == GraphPhase::Ready
             && now.since(entry.last_updated) >= MIN_UPDATE_INTERVAL
             && entry.changed_keys_in(range).next().is_some();
         if is_due {
-            entry.phase = Phase::Updating;
+            entry.phase = GraphPhase::Updating;
             entry.last_updated = now;
         }
         is_due
@@ -371,7 +371,7 @@ impl<G> GraphCache<G> {
     /// Records that the task of `begin_update` has ended.
     pub fn end_update(&mut self, id: GraphId) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.phase = Phase::Ready;
+            entry.phase = GraphPhase::Ready;
         }
     }
 

@@ -68,7 +68,7 @@ impl Rpc for FaultyRpc {
 const ACCOUNT_COUNT: u64 = 9;
 const INITIAL_BALANCE: i64 = 100;
 const WORKER_COUNT: u64 = 6;
-const TRANSFERS: u64 = 25;
+const TRANSFERS_PER_WORKER: u64 = 25;
 
 fn account_key(n: u64) -> Bytes {
     Bytes::from(format!("{}account", ["a", "b", "c", "h", "i", "j", "t", "u", "v"][n as usize]))
@@ -131,7 +131,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
         let wire = wire.clone();
         async move {
             let mut outcomes = Vec::new();
-            for n in 0..TRANSFERS {
+            for n in 0..TRANSFERS_PER_WORKER {
                 let outcome = transfer(&client, &wire, receipt_key(worker, n)).await;
                 outcomes.push((receipt_key(worker, n), outcome));
                 let snapshot = client.begin().await.unwrap();

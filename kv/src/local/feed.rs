@@ -37,7 +37,7 @@ fn all_keys(since: Timestamp, until: Timestamp) -> FeedOptions {
 }
 
 /// Returns the changes of one step in commit order, each as `key:old>new`.
-async fn read_step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
+async fn read_feed_changes(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
     let mut scan = local.client.changes(options);
     let mut changes = Vec::new();
     while let Some(page) = scan.next_page().await? {
@@ -50,10 +50,10 @@ async fn read_step(local: &LocalKv, options: FeedOptions) -> Result<String, Erro
 }
 
 async fn changes_since(local: &LocalKv, since: Timestamp) -> String {
-    read_step(local, all_keys(since, now(local).await)).await.unwrap()
+    read_feed_changes(local, all_keys(since, now(local).await)).await.unwrap()
 }
 
-async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
+async fn call_store(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
     let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
     reply.response.body.unwrap()
 }
@@ -82,7 +82,7 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
 
         let ranges = vec![KeyRange::new("j", "l"), KeyRange::new("a", "b")];
         let some = FeedOptions { ranges, since: start, until: middle, old_values: false };
-        assert_eq!(read_step(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
+        assert_eq!(read_feed_changes(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
     }
 }
 
@@ -99,7 +99,7 @@ async fn a_large_transaction_is_pushed_and_comes_whole() {
         undone.make_room().await.unwrap();
         commit(&local, &[("b", "2")]).await;
         let resolved = now(&local).await;
-        assert_eq!(read_step(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
+        assert_eq!(read_feed_changes(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
         assert_eq!(changes_since(&local, resolved).await, "");
         large.put("z", "1").unwrap();
         assert!(large.commit(CommitOptions::default()).await.unwrap() > resolved);
@@ -120,7 +120,7 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
         let primary = "a".into();
         let start_ts = start_ts.0;
         let prewrite = PrewriteRequest { mutations, primary, start_ts, ttl_ms: 60_000, ..Default::default() };
-        call(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
+        call_store(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
     }
 
     let commit_ts = now(&local).await.0;
@@ -134,7 +134,7 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
         primary: "a".into(),
         is_decided: false,
     };
-    call(&local, b"a", Body::Commit(primary)).await;
+    call_store(&local, b"a", Body::Commit(primary)).await;
     assert_eq!(changes.await, "a:>1 k:>1");
 }
 
@@ -151,11 +151,11 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
         let now = now(&local).await.0;
         let push =
             CheckTxnRequest { primary: "a".into(), start_ts, current_ts: now, pass_ts: now, ..Default::default() };
-        let answer = call(&local, b"a", Body::CheckTxn(push)).await;
+        let answer = call_store(&local, b"a", Body::CheckTxn(push)).await;
         assert!(matches!(answer, kv_response::Body::CheckTxn(check) if check.passed == is_passed));
         let commit =
             CommitRequest { keys: vec!["a".into()], start_ts, commit_ts, primary: "a".into(), is_decided: false };
-        let answer = call(&local, b"a", Body::Commit(commit)).await;
+        let answer = call_store(&local, b"a", Body::Commit(commit)).await;
         assert!(matches!(answer, kv_response::Body::Commit(commit) if commit.error.is_some()));
     }
 }
@@ -182,8 +182,11 @@ async fn a_step_stays_between_the_safe_point_and_the_present() {
     let safe_point = now(&local).await;
     local.pd.set_safe_point(safe_point);
     let until = now(&local).await;
-    assert_eq!(read_step(&local, all_keys(old, until)).await, Err(Error::SnapshotTooOld { ts: old, safe_point }));
-    assert_eq!(read_step(&local, all_keys(safe_point, until)).await, Ok(String::new()));
+    assert_eq!(
+        read_feed_changes(&local, all_keys(old, until)).await,
+        Err(Error::SnapshotTooOld { ts: old, safe_point })
+    );
+    assert_eq!(read_feed_changes(&local, all_keys(safe_point, until)).await, Ok(String::new()));
     let future = Timestamp::new(until.physical_ms() + 60_000, 0);
-    assert!(matches!(read_step(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
+    assert!(matches!(read_feed_changes(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
 }

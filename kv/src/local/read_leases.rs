@@ -20,7 +20,7 @@ fn key(table: u32) -> Bytes {
     index_prefix(SQL_KEYSPACE, table, 0)
 }
 
-async fn call(local: &LocalKv, body: Body) -> KvResponse {
+async fn call_store(local: &LocalKv, body: Body) -> KvResponse {
     let region = &local.store.regions[0];
     let header = RequestHeader { region_id: region.id.0, epoch: Some(region.epoch.into()), ..Default::default() };
     local.service.call(KvRequest { header: Some(header), body: Some(body) }).await.response
@@ -29,7 +29,7 @@ async fn call(local: &LocalKv, body: Body) -> KvResponse {
 /// Asks for a lease with a key that no test writes.
 async fn gets_lease(local: &LocalKv, table: u32) -> bool {
     let keys = vec![index_prefix(SQL_KEYSPACE, table, 1)];
-    let response = call(local, Body::Get(GetRequest { keys, wants_lease: true, ..Default::default() })).await;
+    let response = call_store(local, Body::Get(GetRequest { keys, wants_lease: true, ..Default::default() })).await;
     matches!(response.body, Some(kv_response::Body::Get(get)) if get.lease_index.is_some())
 }
 
@@ -107,7 +107,7 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
             ttl_ms: 60_000,
             ..Default::default()
         };
-        let body = call(&local, Body::Prewrite(request)).await.body;
+        let body = call_store(&local, Body::Prewrite(request)).await.body;
 
         let Some(kv_response::Body::Prewrite(response)) = body else { panic!("{body:?}") };
         let commit_ts = response.one_pc_commit_ts;
@@ -124,10 +124,10 @@ async fn handovers_range_deletions_and_loads_respect_a_lease() {
     assert!(Duration::from_micros(handover.remaining_us) >= READ_LEASE_DURATION);
     let range = Some((&table_range(SQL_KEYSPACE, TABLE)).into());
     let delete = Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range });
-    assert!(call(&local, delete.clone()).await.region_error.is_some());
+    assert!(call_store(&local, delete.clone()).await.region_error.is_some());
     let mut run = SortedRunBuilder::default();
     run.push(&key(TABLE), b"value");
     let rejects_duplicates = false;
     local.client.load(local.pd.now(), run.sort().unwrap(), rejects_duplicates).await.unwrap();
-    assert!(local.clock.now() >= end && call(&local, delete).await.region_error.is_none());
+    assert!(local.clock.now() >= end && call_store(&local, delete).await.region_error.is_none());
 }

@@ -7,24 +7,24 @@ use tokio::sync::{Notify, Semaphore};
 use super::*;
 use crate::{ClientConfig, CommitOptions, Error, OnLocked, RowLock, RowLockMode, Txn, planted::PlantedSlot};
 
-fn b(s: &str) -> Bytes {
+fn to_bytes(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with three regions, split at "d" and "m".
 fn start_store() -> LocalKv {
-    LocalKv::start(&[b("d"), b("m")], None)
+    LocalKv::start(&[to_bytes("d"), to_bytes("m")], None)
 }
 
 fn lock(mode: RowLockMode) -> RowLock {
-    RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: b("a test") }
+    RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: to_bytes("a test") }
 }
 
 /// Writes `pairs`, and retries on conflicts: the row locks of an ended transaction are released asynchronously.
 async fn write(client: &Client, pairs: &[(&str, &str)]) {
     loop {
         let txn = client.begin().await.unwrap();
-        pairs.iter().for_each(|(key, value)| txn.put(b(key), b(value)).unwrap());
+        pairs.iter().for_each(|(key, value)| txn.put(to_bytes(key), to_bytes(value)).unwrap());
         match commit(&txn).await {
             Err(Error::Conflict { .. }) => tokio::task::yield_now().await,
             done => return done.unwrap(),
@@ -33,7 +33,7 @@ async fn write(client: &Client, pairs: &[(&str, &str)]) {
 }
 
 async fn lock_for_update(txn: &Txn, keys: &[&str]) -> Result<Vec<Option<String>>, Error> {
-    let keys: Vec<Bytes> = keys.iter().map(|key| b(key)).collect();
+    let keys: Vec<Bytes> = keys.iter().map(|key| to_bytes(key)).collect();
     let rows = txn.lock_rows(&keys, &lock(RowLockMode::Update)).await?;
     Ok(rows.into_iter().map(|row| row.value.map(|value| String::from_utf8(value.to_vec()).unwrap())).collect())
 }
@@ -57,7 +57,7 @@ async fn run_increments(local: &LocalKv) -> Vec<Result<(), Error>> {
             let keys = if at.is_multiple_of(2) { vec!["a", "z"] } else { vec!["a"] };
             for key in keys {
                 let old: u64 = lock_for_update(&txn, &[key]).await.unwrap()[0].clone().unwrap().parse().unwrap();
-                txn.put(b(key), b(&(old + 1).to_string())).unwrap();
+                txn.put(to_bytes(key), to_bytes(&(old + 1).to_string())).unwrap();
             }
             commit(&txn).await
         }
@@ -70,8 +70,8 @@ async fn assert_all_increments(local: &LocalKv) {
     for done in run_increments(local).await {
         assert_eq!(done, Ok(()), "nobody meets a conflict");
     }
-    assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(b("40")));
-    assert_eq!(local.client.get_latest(b"z").await.unwrap(), Some(b("20")));
+    assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(to_bytes("40")));
+    assert_eq!(local.client.get_latest(b"z").await.unwrap(), Some(to_bytes("20")));
 }
 
 #[tokio::test]
@@ -90,7 +90,8 @@ async fn rows_stay_locked_while_a_refused_commit_comes_again() {
 #[tokio::test]
 async fn detects_early_lock_release() {
     let plant = crate::planted::PlantedSlot::of(crate::planted::Planted::UnlockRefusedCommit);
-    let local = LocalKv::start_with(&[b("d"), b("m")], None, ClientConfig { plant, ..ClientConfig::default() });
+    let local =
+        LocalKv::start_with(&[to_bytes("d"), to_bytes("m")], None, ClientConfig { plant, ..ClientConfig::default() });
     local.refuse_one_of(5);
     assert!(run_increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
 }
@@ -103,13 +104,13 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     let txn = local.client.begin().await.unwrap();
     write(&local.client, &[("a", "2")]).await;
     assert_eq!(lock_for_update(&txn, &["a", "none"]).await, Ok(vec![Some("2".into()), None]));
-    assert_eq!(txn.get(b"a").await.unwrap(), Some(b("1")), "the snapshot stays");
-    assert_eq!(txn.at_fresh_snapshot().get(b"a").await.unwrap(), Some(b("2")));
+    assert_eq!(txn.get(b"a").await.unwrap(), Some(to_bytes("1")), "the snapshot stays");
+    assert_eq!(txn.at_fresh_snapshot().get(b"a").await.unwrap(), Some(to_bytes("2")));
     let other = local.client.begin().await.unwrap();
-    other.put(b("a"), b("3")).unwrap();
+    other.put(to_bytes("a"), to_bytes("3")).unwrap();
     assert!(matches!(commit(&other).await, Err(Error::Conflict { .. })));
     write(&local.client, &[("none", "there")]).await;
-    txn.put(b("a"), b("4")).unwrap();
+    txn.put(to_bytes("a"), to_bytes("4")).unwrap();
     assert_eq!(lock_for_update(&txn, &["a"]).await, Ok(single_value("4")), "its own write");
     commit(&txn).await.unwrap();
     write(&local.client, &[("a", "5")]).await;
@@ -124,9 +125,9 @@ async fn nowait_skip_and_a_time_limit() {
     let second = local.client.begin().await.unwrap();
     lock_for_update(&first, &["a"]).await.unwrap();
     let on_locked = |on_locked| RowLock { on_locked, ..lock(RowLockMode::NoKeyUpdate) };
-    let keys = [b("a"), b("b")];
+    let keys = [to_bytes("a"), to_bytes("b")];
     let refused = second.lock_rows(&keys, &on_locked(OnLocked::Refuse)).await;
-    assert_eq!(refused, Err(Error::RowLocked { key: b("a") }));
+    assert_eq!(refused, Err(Error::RowLocked { key: to_bytes("a") }));
     let rows = second.lock_rows(&keys, &on_locked(OnLocked::Skip)).await.unwrap();
     assert_eq!(rows.iter().map(|row| row.skipped).collect::<Vec<_>>(), [true, false]);
     let limit = OnLocked::WaitFor(Duration::from_millis(30));
@@ -173,7 +174,7 @@ async fn deadlock_aborts_youngest_txn() {
     assert_eq!(older, Ok(single_value("2")));
     let Err(Error::Deadlock(deadlock)) = younger else { panic!("{younger:?}") };
     assert_eq!((deadlock.victim, deadlock.cycle.len()), (second.start_ts(), 2));
-    assert_eq!(deadlock.cycle[0].label, b("a test"));
+    assert_eq!(deadlock.cycle[0].label, to_bytes("a test"));
 }
 
 /// Sends a request for the first region directly to the service.
@@ -185,7 +186,7 @@ fn call_store(local: &LocalKv, body: wire::kv_request::Body) -> impl Future<Outp
 
 /// Builds a request of `owner` to lock `key` FOR UPDATE.
 fn lock_request(key: &str, owner: Timestamp) -> wire::kv_request::Body {
-    let keys = vec![b(key)];
+    let keys = vec![to_bytes(key)];
     let mode = RowLockMode::Update as i32;
     let request = wire::LockRowsRequest { keys, start_ts: owner.0, mode, ttl_ms: 60_000, ..Default::default() };
     wire::kv_request::Body::LockRows(request)
@@ -225,13 +226,13 @@ async fn stale_waiter_hides_no_deadlock() {
 async fn locks_without_a_write_are_proven_at_commit() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
-    let share = |txn: Txn| async move { txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
+    let share = |txn: Txn| async move { txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
 
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
     share(first.clone()).await.unwrap();
     share(second.clone()).await.unwrap();
-    first.put(b("e"), b("3")).unwrap();
+    first.put(to_bytes("e"), to_bytes("3")).unwrap();
     commit(&first).await.unwrap();
     commit(&second).await.unwrap();
     write(&local.client, &[("a", "2")]).await;
@@ -245,23 +246,23 @@ async fn locks_without_a_write_are_proven_at_commit() {
         assert_eq!(lock_for_update(&other, &["a"]).await, Ok(single_value("2")));
         other.rollback();
         if writes {
-            third.put(b("e"), b("4")).unwrap();
+            third.put(to_bytes("e"), to_bytes("4")).unwrap();
         }
         assert!(matches!(commit(&third).await, Err(Error::Conflict { .. })));
     }
 
-    assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(b("3")));
+    assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(to_bytes("3")));
 }
 
 /// An `Rpc` that holds back the responses to row lock checks.
-struct GatedRpc {
+struct LockCheckGateRpc {
     service: Service,
     check_reached: Notify,
     gate: Semaphore,
 }
 
 #[async_trait]
-impl Rpc for GatedRpc {
+impl Rpc for LockCheckGateRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let check = wire::RowLocksAction::Check as i32;
         let asks =
@@ -284,9 +285,9 @@ impl Rpc for GatedRpc {
 /// transaction takes it. Returns the value of "e" that the new owner sees.
 async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
     let config = ClientConfig { plant, ..ClientConfig::default() };
-    let local = LocalKv::start_with(&[b("d"), b("m")], None, config.clone());
+    let local = LocalKv::start_with(&[to_bytes("d"), to_bytes("m")], None, config.clone());
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
-    let gate = Arc::new(GatedRpc {
+    let gate = Arc::new(LockCheckGateRpc {
         service: local.service.clone(),
         check_reached: Notify::new(),
         gate: Semaphore::const_new(0),
@@ -294,15 +295,15 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
 
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
-    txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
+    txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.unwrap();
     // A row that was released before gets no lease, so the commit has two phases.
-    txn.give_up_rows(&[b("a")]).await;
-    txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
-    txn.put(b("e"), b("3")).unwrap();
+    txn.give_up_rows(&[to_bytes("a")]).await;
+    txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.unwrap();
+    txn.put(to_bytes("e"), to_bytes("3")).unwrap();
 
     let next = async {
         gate.check_reached.notified().await;
-        local.client.release_rows_in_background(txn.start_ts(), [(STORE, vec![b("a")])]);
+        local.client.release_rows_in_background(txn.start_ts(), [(STORE, vec![to_bytes("a")])]);
         let next = local.client.begin().await.unwrap();
         lock_for_update(&next, &["a"]).await.unwrap();
         gate.gate.close();
@@ -316,14 +317,14 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
 
 #[tokio::test]
 async fn the_next_owner_of_a_row_lock_sees_what_was_written_under_it() {
-    assert_eq!(run_lost_lock_scenario(PlantedSlot::default()).await, Some(b("3")));
+    assert_eq!(run_lost_lock_scenario(PlantedSlot::default()).await, Some(to_bytes("3")));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn proving_row_locks_before_the_commit_timestamp_is_found() {
     let plant = PlantedSlot::of(crate::planted::Planted::CheckLocksBeforeTimestamp);
-    assert_eq!(run_lost_lock_scenario(plant).await, Some(b("2")));
+    assert_eq!(run_lost_lock_scenario(plant).await, Some(to_bytes("2")));
 }
 
 /// Heartbeats keep a row lock beyond its time to live. Once its transaction is dropped, a waiter gets the row.
@@ -360,7 +361,7 @@ async fn cancelled_wait_leaves_no_lock() {
         assert!(waiting.as_mut().now_or_never().is_none());
     }
     second.rollback();
-    first.put(b("a"), b("2")).unwrap();
+    first.put(to_bytes("a"), to_bytes("2")).unwrap();
     commit(&first).await.unwrap();
     let third = local.client.begin().await.unwrap();
     assert_eq!(lock_for_update(&third, &["a"]).await, Ok(single_value("2")));
@@ -380,8 +381,9 @@ async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
     };
 
     let start_ts = local.client.timestamp().await.unwrap().0;
-    let mutations = vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }];
-    let prewrite = PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() };
+    let mutations = vec![Mutation { key: to_bytes("a"), value: to_bytes("new"), ..Default::default() }];
+    let prewrite =
+        PrewriteRequest { mutations, primary: to_bytes("a"), start_ts, ttl_ms: 60_000, ..Default::default() };
     call(Body::Prewrite(prewrite)).await;
 
     let waiter = local.client.timestamp().await.unwrap();
@@ -391,7 +393,8 @@ async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
             tokio::task::yield_now().await;
         }
         let commit_ts = local.client.timestamp().await.unwrap().0;
-        let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided: false };
+        let commit =
+            CommitRequest { keys: vec![to_bytes("a")], start_ts, commit_ts, primary: to_bytes("a"), is_decided: false };
         if committed {
             call(Body::Commit(commit)).await;
         }
@@ -419,33 +422,39 @@ async fn row_lock_reports_stuck_lock() {
 /// that value in the meantime.
 async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bool) -> [bool; 2] {
     use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body};
-    let local = LocalKv::start_with(&[b("d")], None, ClientConfig { plant, ..ClientConfig::default() });
+    let local = LocalKv::start_with(&[to_bytes("d")], None, ClientConfig { plant, ..ClientConfig::default() });
     write(&local.client, &[("a", "old")]).await;
 
     let writer = local.client.begin().await.unwrap();
     lock_for_update(&writer, &["a"]).await.unwrap();
     let start_ts = writer.start_ts().0;
-    let mutations = vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }];
+    let mutations = vec![Mutation { key: to_bytes("a"), value: to_bytes("new"), ..Default::default() }];
     call_store(
         &local,
-        Body::Prewrite(PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() }),
+        Body::Prewrite(PrewriteRequest {
+            mutations,
+            primary: to_bytes("a"),
+            start_ts,
+            ttl_ms: 60_000,
+            ..Default::default()
+        }),
     )
     .await;
 
     let earlier_reader = local.client.begin().await.unwrap();
     let commit_ts = local.client.timestamp().await.unwrap().0;
     let gate = local.store.replication_gate.write().await;
-    let request = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided };
+    let request = CommitRequest { keys: vec![to_bytes("a")], start_ts, commit_ts, primary: to_bytes("a"), is_decided };
     assert!(call_store(&local, Body::Commit(request)).now_or_never().is_none());
 
     let next = local.client.begin().await.unwrap();
     let max_wait = Duration::from_millis(100);
-    let read = tokio::time::timeout(max_wait, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
+    let read = tokio::time::timeout(max_wait, next.get(b"a")).await == Ok(Ok(Some(to_bytes("new"))));
     let lock = tokio::time::timeout(max_wait, lock_for_update(&next, &["a"])).await == Ok(Ok(single_value("new")));
 
     if is_decided {
-        assert_eq!(earlier_reader.get(b"a").await, Ok(Some(b("old"))));
-        next.put(b("a"), b("newer")).unwrap();
+        assert_eq!(earlier_reader.get(b"a").await, Ok(Some(to_bytes("old"))));
+        next.put(to_bytes("a"), to_bytes("newer")).unwrap();
         drop(gate);
         commit(&next).await.unwrap();
     }
@@ -473,13 +482,13 @@ async fn a_row_is_new_only_if_its_key_was_free_since_the_start() {
     write(&local.client, &[("deleted", "1"), ("replaced", "1")]).await;
     let txn = local.client.begin().await.unwrap();
     let other = local.client.begin().await.unwrap();
-    other.delete(b("deleted")).unwrap();
+    other.delete(to_bytes("deleted")).unwrap();
     commit(&other).await.unwrap();
-    let keys = ["new", "deleted", "replaced", "undone", "unlocked"].map(b);
+    let keys = ["new", "deleted", "replaced", "undone", "unlocked"].map(to_bytes);
     txn.lock_rows(&keys[..4], &RowLock { absent: true, ..lock(RowLockMode::KeyWrite) }).await.unwrap();
-    txn.delete(b("replaced")).unwrap();
-    keys.iter().for_each(|key| txn.insert(key.clone(), b("2")).unwrap());
-    txn.delete(b("undone")).unwrap();
+    txn.delete(to_bytes("replaced")).unwrap();
+    keys.iter().for_each(|key| txn.insert(key.clone(), to_bytes("2")).unwrap());
+    txn.delete(to_bytes("undone")).unwrap();
     assert_eq!(keys.map(|key| txn.is_new_row(&key)), [true, false, false, false, false]);
 }
 
@@ -489,10 +498,10 @@ async fn finds_unlocked_duplicate(plant: PlantedSlot) -> bool {
     write(&local.client, &[("a", "1")]).await;
     let txn = local.client.begin().await.unwrap();
     txn.inner.state.lock().has_unlocked_inserts = true;
-    txn.insert(b("a"), b("2")).unwrap();
-    txn.insert(b("b"), b("2")).unwrap();
+    txn.insert(to_bytes("a"), to_bytes("2")).unwrap();
+    txn.insert(to_bytes("b"), to_bytes("2")).unwrap();
     assert_eq!(lock_for_update(&txn, &["b"]).await, Ok(single_value("2")));
-    lock_for_update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: b("a") })
+    lock_for_update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: to_bytes("a") })
 }
 
 #[tokio::test]
@@ -512,11 +521,11 @@ async fn the_leader_locks_the_first_free_candidates_and_no_others() {
     lock_for_update(&holder, &["h", "k"]).await.unwrap();
     let skip = RowLock { on_locked: OnLocked::Skip, ..lock(RowLockMode::Update) };
     let values = |rows: Vec<crate::LockedRow>| Vec::from_iter(rows.into_iter().map(|row| row.value));
-    let rows = txn.lock_first_free(&["k", "i", "j", "h", "g", "e", "f"].map(b), 2, &skip).await.unwrap();
-    assert_eq!(values(rows), [None, Some(b("i")), None, None, Some(b("g"))]);
-    let rows = txn.lock_first_free(&["k", "h", "a", "e"].map(b), 1, &skip).await.unwrap();
+    let rows = txn.lock_first_free(&["k", "i", "j", "h", "g", "e", "f"].map(to_bytes), 2, &skip).await.unwrap();
+    assert_eq!(values(rows), [None, Some(to_bytes("i")), None, None, Some(to_bytes("g"))]);
+    let rows = txn.lock_first_free(&["k", "h", "a", "e"].map(to_bytes), 1, &skip).await.unwrap();
     assert_eq!(values(rows), [None, None], "a candidate in another region is not passed over");
-    let rows = holder.lock_rows(&["e", "f", "g", "i"].map(b), &skip).await.unwrap();
-    assert_eq!(values(rows), [Some(b("e")), Some(b("f")), None, None]);
+    let rows = holder.lock_rows(&["e", "f", "g", "i"].map(to_bytes), &skip).await.unwrap();
+    assert_eq!(values(rows), [Some(to_bytes("e")), Some(to_bytes("f")), None, None]);
     commit(&txn).await.unwrap();
 }

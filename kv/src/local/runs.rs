@@ -26,7 +26,7 @@ async fn start_store(plant: PlantedSlot) -> LocalKv {
     local
 }
 
-async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
+async fn call_store(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
     let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
     reply.response.body.unwrap()
 }
@@ -47,12 +47,12 @@ async fn commit_only_primary(local: &LocalKv) {
     let put = |key| Mutation { kind: MutationKind::Put as i32, key, value: "new".into(), ..Default::default() };
     for mutations in [vec![put(PRIMARY)], KEYS.map(Bytes::from).map(put).to_vec()] {
         let first = mutations[0].key.clone();
-        call(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
+        call_store(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
     }
     let start_ts = start_ts.0;
     let commit_ts = local.pd.now().0;
     let commit = CommitRequest { start_ts, commit_ts, keys: vec![PRIMARY], ..Default::default() };
-    call(local, &PRIMARY, Body::Commit(commit)).await;
+    call_store(local, &PRIMARY, Body::Commit(commit)).await;
     assert!(has_runs(local));
 }
 
@@ -97,7 +97,7 @@ async fn validation_stops_inside_a_run(local: LocalKv) -> bool {
     let spans = vec![(&KeyRange::new("l", "m")).into()];
     commit_only_primary(&local).await;
     let request = ValidateRequest { spans, start_ts, at_ts: local.pd.now().0, ..Default::default() };
-    let kv_response::Body::Validate(response) = call(&local, b"l", Body::Validate(request)).await else {
+    let kv_response::Body::Validate(response) = call_store(&local, b"l", Body::Validate(request)).await else {
         panic!("not the answer to a validation");
     };
     matches!(response.error.and_then(|error| error.kind), Some(key_error::Kind::Locked(_)))
@@ -114,7 +114,7 @@ async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
     let rows = rows.sort().unwrap();
     let writes = SortedWrites { rows: rows.bytes().clone(), seen_ts: txn.start_ts().0, ..Default::default() };
     let request = PrewriteRequest { spill: 2, sorted: Some(Box::new(writes)), ..prewrite_request(txn.start_ts()) };
-    let repeat = || call(&local, b"k", Body::Prewrite(request.clone()));
+    let repeat = || call_store(&local, b"k", Body::Prewrite(request.clone()));
 
     txn.put(PRIMARY, "new").unwrap();
     let part = txn.send_sorted(rows, txn.start_ts(), crate::LockOrder::Any).await.unwrap();

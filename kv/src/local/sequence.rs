@@ -13,7 +13,7 @@ fn request(definition: SequenceDefinition, count: u64) -> SequenceRequest {
     SequenceRequest { key: KEY, definition: Some(definition), count, give_back: None }
 }
 
-async fn draw(local: &LocalKv, definition: SequenceDefinition, count: u64) -> SequenceState {
+async fn draw_values(local: &LocalKv, definition: SequenceDefinition, count: u64) -> SequenceState {
     local.client.call_sequence(request(definition, count)).await.unwrap().unwrap()
 }
 
@@ -26,7 +26,7 @@ async fn stored_last_value(local: &LocalKv) -> i64 {
 async fn the_reserve_is_refilled_ahead_of_need() {
     let local = LocalKv::start(&[], None);
     for value in 1..=100 {
-        assert_eq!(draw(&local, SERIAL_DEFINITION, 1).await.last_value, value);
+        assert_eq!(draw_values(&local, SERIAL_DEFINITION, 1).await.last_value, value);
         let refill = async {
             while stored_last_value(&local).await < value + 16 {
                 tokio::task::yield_now().await;
@@ -42,13 +42,16 @@ async fn the_reserve_is_refilled_ahead_of_need() {
 async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
     let local = LocalKv::start(&[], None);
     local.refuse_one_of(3);
-    futures::future::join_all((1..=100).map(|count| draw(&local, SERIAL_DEFINITION, count))).await;
+    futures::future::join_all((1..=100).map(|count| draw_values(&local, SERIAL_DEFINITION, count))).await;
     local.refuse_one_of(0);
     let guard = local.service.flush_sequences(&KeyRange::default()).await;
     assert_eq!(stored_last_value(&local).await, 5050);
-    assert_eq!((draw(&local, SERIAL_DEFINITION, 1).await.last_value, stored_last_value(&local).await), (5051, 5051));
+    assert_eq!(
+        (draw_values(&local, SERIAL_DEFINITION, 1).await.last_value, stored_last_value(&local).await),
+        (5051, 5051)
+    );
     drop(guard);
-    draw(&local, SERIAL_DEFINITION, 1).await;
+    draw_values(&local, SERIAL_DEFINITION, 1).await;
     local.client.flush_sequences(KeyRange::default()).await.unwrap();
     assert_eq!(stored_last_value(&local).await, 5052);
 }
@@ -57,24 +60,26 @@ async fn concurrent_draws_refused_writes_and_flushes_leave_no_gap() {
 #[tokio::test]
 async fn a_reserve_ends_with_its_version_and_its_definition() {
     let local = LocalKv::start(&[], None);
-    draw(&local, SERIAL_DEFINITION, 1).await;
+    draw_values(&local, SERIAL_DEFINITION, 1).await;
     let by_hundred = SequenceDefinition { increment: 100, ..SERIAL_DEFINITION };
-    assert_eq!(draw(&local, by_hundred, 1).await.last_value, 101);
+    assert_eq!(draw_values(&local, by_hundred, 1).await.last_value, 101);
     assert!(stored_last_value(&local).await >= 101);
     let txn = local.client.begin().await.unwrap();
     txn.put(KEY, Value { last: 7, called: true }.encode()).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
-    assert_eq!(draw(&local, by_hundred, 1).await.last_value, 107);
+    assert_eq!(draw_values(&local, by_hundred, 1).await.last_value, 107);
 }
 
 /// Gives back 4 of 10 drawn values, which the next draw reuses. Repeating that request has no effect.
 #[tokio::test]
 async fn only_the_last_draw_is_given_back_and_only_once() {
     let local = LocalKv::start(&[], None);
-    let give_back =
-        SequenceRequest { give_back: draw(&local, SERIAL_DEFINITION, 10).await.draw, ..request(SERIAL_DEFINITION, 4) };
+    let give_back = SequenceRequest {
+        give_back: draw_values(&local, SERIAL_DEFINITION, 10).await.draw,
+        ..request(SERIAL_DEFINITION, 4)
+    };
     for last_value in [10, 14] {
         local.client.call_sequence(give_back.clone()).await.unwrap();
-        assert_eq!(draw(&local, SERIAL_DEFINITION, 4).await.last_value, last_value);
+        assert_eq!(draw_values(&local, SERIAL_DEFINITION, 4).await.last_value, last_value);
     }
 }

@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::*;
 use crate::{CommitOptions, Error, RowLock, RowLockMode, ScanOptions, Txn};
 
-fn b(s: &str) -> Bytes {
+fn to_bytes(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with three regions, split at "d" and "m".
 fn start_store() -> LocalKv {
-    LocalKv::start(&[b("d"), b("m")], None)
+    LocalKv::start(&[to_bytes("d"), to_bytes("m")], None)
 }
 
 async fn write(client: &Client, pairs: &[(&str, &str)]) {
     let txn = client.begin().await.unwrap();
-    pairs.iter().for_each(|(key, value)| txn.put(b(key), b(value)).unwrap());
+    pairs.iter().for_each(|(key, value)| txn.put(to_bytes(key), to_bytes(value)).unwrap());
     commit(&txn).await.unwrap();
 }
 
@@ -29,7 +29,8 @@ async fn begin(local: &LocalKv) -> Txn {
 }
 
 async fn count_rows(txn: &Txn, start: &str, end: &str) -> usize {
-    let mut scan = txn.scan(ScanOptions { range: KeyRange::new(b(start), b(end)), ..ScanOptions::default() });
+    let mut scan =
+        txn.scan(ScanOptions { range: KeyRange::new(to_bytes(start), to_bytes(end)), ..ScanOptions::default() });
     let mut rows = 0;
     while let Some(page) = scan.next_page().await.unwrap() {
         rows += page.rows.len();
@@ -41,7 +42,7 @@ async fn count_rows(txn: &Txn, start: &str, end: &str) -> usize {
 /// after this reader in the serial order.
 async fn commit_reader(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
-    txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
+    txn.get_many(&Vec::from_iter(keys.iter().map(|key| to_bytes(key)))).await.unwrap();
     commit(&txn).await.unwrap();
 }
 
@@ -49,13 +50,13 @@ async fn commit_reader(local: &LocalKv, keys: &[&str]) {
 async fn txn_with_stale_read(local: &LocalKv, keys: &[&str]) -> Txn {
     let txn = begin(local).await;
     txn.get(b"a").await.unwrap();
-    keys.iter().for_each(|key| txn.put(b(key), b("late")).unwrap());
+    keys.iter().for_each(|key| txn.put(to_bytes(key), to_bytes("late")).unwrap());
     write(&local.client, &[("a", "new")]).await;
     txn
 }
 
 fn read_conflict_on(key: &str) -> Result<(), Error> {
-    Err(Error::ReadConflict { key: b(key) })
+    Err(Error::ReadConflict { key: to_bytes(key) })
 }
 
 /// Each of two transactions reads the key that the other writes. The second to commit fails and leaves nothing.
@@ -70,16 +71,16 @@ async fn write_skew_commits_only_one() {
         let second = begin(&local).await;
         first.get(two.as_bytes()).await.unwrap();
         second.get(one.as_bytes()).await.unwrap();
-        first.put(b(one), b("0")).unwrap();
-        second.put(b(two), b("0")).unwrap();
+        first.put(to_bytes(one), to_bytes("0")).unwrap();
+        second.put(to_bytes(two), to_bytes("0")).unwrap();
         if let Some(more) = more {
-            first.put(b(more), b("1")).unwrap();
-            second.put(b("y"), b("2")).unwrap();
+            first.put(to_bytes(more), to_bytes("1")).unwrap();
+            second.put(to_bytes("y"), to_bytes("2")).unwrap();
         }
 
         assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), read_conflict_on(one)));
         let after = local.client.begin().await.unwrap();
-        assert_eq!(after.get(two.as_bytes()).await.unwrap(), Some(b("1")));
+        assert_eq!(after.get(two.as_bytes()).await.unwrap(), Some(to_bytes("1")));
         assert_eq!(after.get(b"y").await.unwrap(), None);
     }
 }
@@ -91,14 +92,14 @@ async fn absent_keys_count_as_reads() {
     let local = start_store();
     write(&local.client, &[("a1", "1"), ("e1", "1")]).await;
     let keys = begin(&local).await;
-    assert_eq!(keys.get_many(&[b("a2"), b("z")]).await.unwrap(), [None, None]);
-    keys.put(b("sum"), b("0")).unwrap();
+    assert_eq!(keys.get_many(&[to_bytes("a2"), to_bytes("z")]).await.unwrap(), [None, None]);
+    keys.put(to_bytes("sum"), to_bytes("0")).unwrap();
     let range = begin(&local).await;
     assert_eq!(count_rows(&range, "a", "f").await, 2);
-    range.put(b("sum2"), b("2")).unwrap();
+    range.put(to_bytes("sum2"), to_bytes("2")).unwrap();
     let elsewhere = begin(&local).await;
     assert_eq!(count_rows(&elsewhere, "a", "a2").await + count_rows(&elsewhere, "b", "").await, 2);
-    elsewhere.put(b("sum3"), b("2")).unwrap();
+    elsewhere.put(to_bytes("sum3"), to_bytes("2")).unwrap();
     write(&local.client, &[("a2", "new")]).await;
     commit_reader(&local, &["sum", "sum2", "sum3"]).await;
     assert_eq!(commit(&keys).await, read_conflict_on("a2"));
@@ -112,20 +113,20 @@ async fn absent_keys_count_as_reads() {
 async fn rows_that_were_locked_and_let_go_were_read() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("b", "1")]).await;
-    let lock = RowLock { mode: RowLockMode::Update, on_locked: Default::default(), absent: false, label: b("") };
+    let lock = RowLock { mode: RowLockMode::Update, on_locked: Default::default(), absent: false, label: to_bytes("") };
 
     for savepoint in [true, false] {
         let txn = begin(&local).await;
         let back = txn.savepoint();
         let place = txn.lock_place();
-        txn.lock_rows(&[b("a"), b("c")], &lock).await.unwrap();
+        txn.lock_rows(&[to_bytes("a"), to_bytes("c")], &lock).await.unwrap();
         if savepoint {
             txn.roll_back_to(&back).await.unwrap();
         } else {
-            txn.unlock_rows(&[b("a")], place);
+            txn.unlock_rows(&[to_bytes("a")], place);
         }
 
-        txn.put(b("d"), b("1")).unwrap();
+        txn.put(to_bytes("d"), to_bytes("1")).unwrap();
         let key = if savepoint { "a" } else { "c" };
         while commit_put(&local, key).await.is_err() {
             tokio::task::yield_now().await;
@@ -139,7 +140,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
 /// Writes `key` in a new transaction. May fail with a conflict, because row locks are released asynchronously.
 async fn commit_put(local: &LocalKv, key: &str) -> Result<(), Error> {
     let txn = local.client.begin().await.unwrap();
-    txn.put(b(key), b("2")).unwrap();
+    txn.put(to_bytes(key), to_bytes("2")).unwrap();
     commit(&txn).await
 }
 
@@ -159,7 +160,7 @@ async fn no_false_conflicts() {
     for (txn, keys) in [(&one, ["a", "e"]), (&two, ["z", "z1"])] {
         for key in keys {
             txn.get(key.as_bytes()).await.unwrap();
-            txn.put(b(key), b("2")).unwrap();
+            txn.put(to_bytes(key), to_bytes("2")).unwrap();
         }
     }
     assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Ok(())));
@@ -169,9 +170,9 @@ async fn no_false_conflicts() {
     let one = begin(&local).await;
     let two = begin(&local).await;
     for txn in [&one, &two] {
-        txn.put(b("a"), b("3")).unwrap();
+        txn.put(to_bytes("a"), to_bytes("3")).unwrap();
     }
-    assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Err(Error::Conflict { key: b("a") })));
+    assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Err(Error::Conflict { key: to_bytes("a") })));
 }
 
 /// A task that keeps reading the same keys never fails a writer, whether that touches one, two or three regions.
@@ -186,17 +187,17 @@ async fn later_reads_of_others_are_no_conflict() {
     let reading = tokio::runtime::Handle::current().spawn(async move {
         while !stopped.load(Ordering::Relaxed) {
             let txn = client.begin().await.unwrap();
-            txn.get_many(&[b("a"), b("e"), b("z")]).await.unwrap();
+            txn.get_many(&[to_bytes("a"), to_bytes("e"), to_bytes("z")]).await.unwrap();
             tokio::task::yield_now().await;
         }
     });
 
     for round in 1..=300 {
         let txn = begin(&local).await;
-        assert_eq!(txn.get(b"a").await.unwrap(), Some(b(&(round - 1).to_string())));
-        txn.put(b("a"), b(&round.to_string())).unwrap();
+        assert_eq!(txn.get(b"a").await.unwrap(), Some(to_bytes(&(round - 1).to_string())));
+        txn.put(to_bytes("a"), to_bytes(&round.to_string())).unwrap();
         if round % 3 > 0 {
-            txn.put(b("e"), b(&round.to_string())).unwrap();
+            txn.put(to_bytes("e"), to_bytes(&round.to_string())).unwrap();
         }
         if round % 3 > 1 {
             txn.get(b"z").await.unwrap();
@@ -219,9 +220,9 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
             let second = begin(&local).await;
             for (txn, read, written) in [(&first, two, one), (&second, one, two)] {
                 txn.get(read.as_bytes()).await.unwrap();
-                txn.put(b(written), b(&round.to_string())).unwrap();
+                txn.put(to_bytes(written), to_bytes(&round.to_string())).unwrap();
                 if more {
-                    txn.put(b(&format!("z{written}")), b(&round.to_string())).unwrap();
+                    txn.put(to_bytes(&format!("z{written}")), to_bytes(&round.to_string())).unwrap();
                 }
             }
 
@@ -253,14 +254,14 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
         local.elect_again();
         assert_eq!(commit(&txn).await, Ok(()));
 
-        assert_eq!(between.get(b"a").await, Ok(Some(b("new"))));
+        assert_eq!(between.get(b"a").await, Ok(Some(to_bytes("new"))));
         assert_eq!(between.get(key.as_bytes()).await.map(drop), read_conflict_on(key));
         assert_eq!((older.get(key.as_bytes()).await, commit(&older).await), (Ok(None), Ok(())));
 
         older_writer.get(key.as_bytes()).await.unwrap();
-        older_writer.put(b("c"), b("1")).unwrap();
+        older_writer.put(to_bytes("c"), to_bytes("1")).unwrap();
         assert_eq!(commit(&older_writer).await, read_conflict_on(key));
-        assert_eq!(begin(&local).await.get(key.as_bytes()).await, Ok(Some(b("late"))));
+        assert_eq!(begin(&local).await.get(key.as_bytes()).await, Ok(Some(to_bytes("late"))));
     }
 }
 
@@ -268,7 +269,7 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
 async fn the_first_of_several_changes_decides_the_position() {
     let local = start_store();
     let txn = txn_with_stale_read(&local, &["e"]).await;
-    txn.get_many(&[b("0"), b("z")]).await.unwrap();
+    txn.get_many(&[to_bytes("0"), to_bytes("z")]).await.unwrap();
     commit_reader(&local, &["e"]).await;
     write(&local.client, &[("0", "1"), ("a", "newer"), ("z", "1")]).await;
     assert_eq!(commit(&txn).await, read_conflict_on("a"));
@@ -281,7 +282,7 @@ async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snap
     let local = start_store();
     let txn = txn_with_stale_read(&local, &["e"]).await;
     write(&local.client, &[("z", "1")]).await;
-    assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(b("1"))));
+    assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(to_bytes("1"))));
     assert_eq!(commit(&txn).await, read_conflict_on("z"));
 
     let txn = txn_with_stale_read(&local, &["e"]).await;

@@ -9,7 +9,7 @@ use super::*;
 use crate::{
     CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn,
     planted::PlantedSlot,
-    row_locks::{GRACE_PERIOD, LOCK_LEASE_DURATION},
+    row_locks::{LOCK_LEASE_DURATION, LOCK_LEASE_WITH_DRIFT},
 };
 
 const PARENT_KEY: Bytes = Bytes::from_static(b"a");
@@ -159,12 +159,12 @@ async fn an_abandoned_commit_keeps_its_locks_for_their_lease() {
 #[tokio::test]
 async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_last_lease() {
     for (has_lease, terms_back, pause) in
-        [(false, 1, Duration::ZERO), (true, 1, GRACE_PERIOD / 3), (false, 2, GRACE_PERIOD)]
+        [(false, 1, Duration::ZERO), (true, 1, LOCK_LEASE_WITH_DRIFT / 3), (false, 2, LOCK_LEASE_WITH_DRIFT)]
     {
         let (local, client, _) = start_store(PlantedSlot::default()).await;
         let _owner =
             lock_parent(&client, if has_lease { RowLockMode::KeyShare } else { RowLockMode::NoKeyWrite }).await;
-        local.clock.sleep(GRACE_PERIOD * 2 / 3).await;
+        local.clock.sleep(LOCK_LEASE_WITH_DRIFT * 2 / 3).await;
         local.elect_again();
         let region = &local.store.regions[0];
         let term = local.store.term.load(Ordering::SeqCst);

@@ -384,7 +384,7 @@ async fn spill_update(local: &LocalKv) -> Txn {
     large
 }
 
-fn nowait(mode: RowLockMode) -> RowLock {
+fn nowait_lock(mode: RowLockMode) -> RowLock {
     RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() }
 }
 
@@ -395,10 +395,10 @@ async fn a_spilled_update_allows_key_share_until_its_row_is_deleted() {
     let refusal = Some(Error::RowLocked { key: key(1) });
 
     let sharer = local.client.begin().await.unwrap();
-    let rows = sharer.lock_rows(&[key(1)], &nowait(RowLockMode::KeyShare)).await.unwrap();
+    let rows = sharer.lock_rows(&[key(1)], &nowait_lock(RowLockMode::KeyShare)).await.unwrap();
     assert_eq!(rows[0].value, Some(value(1)));
-    assert_eq!(sharer.lock_rows(&[key(1)], &nowait(RowLockMode::Share)).await.err(), refusal);
-    assert_eq!(large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.err(), refusal);
+    assert_eq!(sharer.lock_rows(&[key(1)], &nowait_lock(RowLockMode::Share)).await.err(), refusal);
+    assert_eq!(large.lock_rows(&[key(1)], &nowait_lock(RowLockMode::KeyWrite)).await.err(), refusal);
     sharer.commit(CommitOptions::default()).await.unwrap();
 
     let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait(RowLockMode::KeyWrite) };
@@ -415,7 +415,7 @@ async fn a_spilled_update_allows_key_share_until_its_row_is_deleted() {
 async fn a_delete_after_a_spilled_update_fails_if_its_lock_was_lost() {
     let local = start_with_ten_rows().await;
     let large = spill_update(&local).await;
-    large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.unwrap();
+    large.lock_rows(&[key(1)], &nowait_lock(RowLockMode::KeyWrite)).await.unwrap();
     large.delete(key(1)).unwrap();
     large.guard_rows([key(1)]);
 
@@ -438,7 +438,7 @@ async fn a_lock_that_is_upgraded_while_its_write_is_sent_stays_held() {
     let large = lock_in_new_txn(&local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
     large.put(key(1), value(10)).unwrap();
     large.make_room().await.unwrap();
-    large.lock_rows(&[key(1)], &nowait(RowLockMode::KeyWrite)).await.unwrap();
+    large.lock_rows(&[key(1)], &nowait_lock(RowLockMode::KeyWrite)).await.unwrap();
     large.spill().await.unwrap();
 
     let sharer = lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await;
@@ -446,14 +446,14 @@ async fn a_lock_that_is_upgraded_while_its_write_is_sent_stays_held() {
 }
 
 /// An `Rpc` that holds back every commit request until the test lets it through.
-struct GatedRpc {
+struct CommitGateRpc {
     service: Service,
     commit_reached: Notify,
     gate: Semaphore,
 }
 
 #[async_trait]
-impl Rpc for GatedRpc {
+impl Rpc for CommitGateRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if matches!(request.body, Some(Body::Commit(_))) {
             self.commit_reached.notify_one();
@@ -494,7 +494,7 @@ async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
 async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
     let local = LocalKv::start_with(&[], None, config.clone());
-    let gate = Arc::new(GatedRpc {
+    let gate = Arc::new(CommitGateRpc {
         service: local.service.clone(),
         commit_reached: Notify::new(),
         gate: Semaphore::const_new(0),

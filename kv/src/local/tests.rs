@@ -316,7 +316,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(send(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();
-    local.clock.sleep(crate::row_locks::GRACE_PERIOD).await;
+    local.clock.sleep(crate::row_locks::LOCK_LEASE_WITH_DRIFT).await;
     let later = local.client.timestamp().await.unwrap();
     assert!(waits(send(kv_request::Body::LockRows(claim(later))).await));
 

@@ -297,7 +297,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     let start_ts = Timestamp(record.get_u64());
     let ttl_ms = record.get_u64();
     let min_commit_ts = Timestamp(record.get_u64());
-    let primary = take_key(&mut record)?;
+    let primary = decode_key_field(&mut record)?;
 
     // An entry of a run (one record that locks many keys) has its write in the form of the future version record.
     if is_run_entry {
@@ -326,7 +326,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     // The optional parts follow in a fixed order, each only if its flag is set. The rest is the value.
     let secondaries = if is_async {
         let count = record.try_get_u32().ok()?;
-        Some((0..count).map(|_| take_key(&mut record)).collect::<Option<Vec<Bytes>>>()?)
+        Some((0..count).map(|_| decode_key_field(&mut record)).collect::<Option<Vec<Bytes>>>()?)
     } else {
         None
     };
@@ -349,7 +349,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     })
 }
 
-fn take_key(record: &mut &[u8]) -> Option<Bytes> {
+fn decode_key_field(record: &mut &[u8]) -> Option<Bytes> {
     let len = record.try_get_u32().ok()? as usize;
     let (key, rest) = record.split_at_checked(len)?;
     *record = rest;

@@ -96,7 +96,7 @@ pub enum ScanStop {
 }
 
 /// Tracks the writes that happen while a key range is being loaded into the cache.
-struct FillWatch {
+struct FillWriteWatch {
     start: Bytes,
     /// The lowest key from `start` on that was written since the load began.
     lowest_written_key: Option<Vec<u8>>,
@@ -117,7 +117,7 @@ pub struct RowCache {
     /// The hand of the CLOCK eviction.
     clock_hand: SegmentStartKey,
     miss_count_while_full: AtomicU64,
-    fill_watches: BTreeMap<u64, FillWatch>,
+    fill_watches: BTreeMap<u64, FillWriteWatch>,
     last_watch_id: u64,
 }
 
@@ -178,7 +178,7 @@ impl RowCache {
 
     /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
-        self.segments_of(keys).map(|(key, segment)| segment?.latest_state(key))
+        self.pair_keys_with_segments(keys).map(|(key, segment)| segment?.latest_state(key))
     }
 
     /// Like [`RowCache::values_at`], for one key.
@@ -188,12 +188,12 @@ impl RowCache {
 
     /// Returns each key's value at `ts`: `Some(None)` if it has no row, `None` if the cache does not know.
     pub fn values_at(&self, keys: &[Bytes], ts: Timestamp) -> impl Iterator<Item = Option<Option<Bytes>>> {
-        self.segments_of(keys).map(move |(key, segment)| segment?.value_at(key, ts))
+        self.pair_keys_with_segments(keys).map(move |(key, segment)| segment?.value_at(key, ts))
     }
 
     /// Pairs each key with the segment (cached key range) that holds it. Consecutive keys in one segment share a
     /// search.
-    fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
+    fn pair_keys_with_segments<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last_segment: Option<&Segment> = None;
         keys.chunks(KEYS_PER_PREFETCH).flat_map(move |keys| {
             let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); KEYS_PER_PREFETCH]>::new();
@@ -259,7 +259,8 @@ impl RowCache {
     /// it.
     fn insert(&mut self, mut segment: Segment) {
         let previous = self.segments.range::<[u8], _>(bounds_up_to(&segment.range.start)).next_back();
-        let empty = previous.filter(|(_, previous)| previous.is_empty_before(&segment)).map(|(start, _)| start.clone());
+        let empty =
+            previous.filter(|(_, previous)| previous.is_empty_predecessor_of(&segment)).map(|(start, _)| start.clone());
         if let Some(empty) = empty.and_then(|start| self.remove(&start)) {
             segment.merge_empty_predecessor(empty);
         }
@@ -309,7 +310,7 @@ impl RowCache {
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(bounds_from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch_id += 1;
-        self.fill_watches.insert(self.last_watch_id, FillWatch { start: start.clone(), lowest_written_key: None });
+        self.fill_watches.insert(self.last_watch_id, FillWriteWatch { start: start.clone(), lowest_written_key: None });
         (self.last_watch_id, KeyRange::new(start, next.unwrap_or_default()))
     }
 
@@ -362,7 +363,7 @@ impl RowCache {
                 // Garbage collection has deleted a version.
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
-                    self.on_write(key, |segment| segment.survives_gc_of(key, ts));
+                    self.on_write(key, |segment| segment.stays_valid_after_gc(key, ts));
                 }
                 // The end of a run does not name its keys, so their segments are dropped instead of marked.
                 _ if let Some(run) = Run::written_by(op) => {

@@ -38,7 +38,7 @@ struct Row {
     /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
     /// For how many milliseconds before `commit_ts` the row was only updated, not deleted or moved. Zero if unknown.
-    row_identity_age_ms: u16,
+    update_only_period_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
     kind: Option<WriteKind>,
@@ -72,8 +72,8 @@ impl Row {
     /// Returns a timestamp above which no version has deleted or moved the row, if one is known. See
     /// [`LatestState::same_row_since`].
     fn same_row_since(&self) -> Option<Timestamp> {
-        let since_ms = self.commit_ts.physical_ms() - u64::from(self.row_identity_age_ms);
-        (self.row_identity_age_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
+        let since_ms = self.commit_ts.physical_ms() - u64::from(self.update_only_period_ms);
+        (self.update_only_period_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
 
     /// Returns whether the entry is a tombstone older than `ts`, so that no read from `ts` on finds a row or lock.
@@ -331,12 +331,12 @@ impl Segment {
     }
 
     /// Returns whether the segment has no rows and ends where `next` begins.
-    pub(super) fn is_empty_before(&self, next: &Segment) -> bool {
+    pub(super) fn is_empty_predecessor_of(&self, next: &Segment) -> bool {
         self.rows.is_empty() && !self.range.end.is_empty() && self.range.end == next.range.start
     }
 
     /// Extends this segment's range over `empty`, a segment without rows that directly precedes it
-    /// ([`Segment::is_empty_before`]).
+    /// ([`Segment::is_empty_predecessor_of`]).
     pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
         self.range.start = empty.range.start;
         self.max_pruned_ts = self.max_pruned_ts.max(empty.max_pruned_ts);
@@ -511,9 +511,9 @@ impl Segment {
 
         // Track for how long the key has held the same row. A delete or a move of the row restarts the count.
         let same_row_for_ms =
-            u64::from(row.row_identity_age_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
+            u64::from(row.update_only_period_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
         let is_same_row = row.has_value && version.row_end().is_none();
-        row.row_identity_age_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };
+        row.update_only_period_ms = if is_same_row { u16::try_from(same_row_for_ms).unwrap_or(u16::MAX) } else { 0 };
 
         match kind {
             WriteKind::Lock => {}
@@ -535,7 +535,7 @@ impl Segment {
 
     /// Returns whether the segment stays valid when garbage collection deletes the version of `key` at `commit_ts`. It
     /// does, unless that is the cached version.
-    pub(super) fn survives_gc_of(&self, key: &[u8], commit_ts: Timestamp) -> bool {
+    pub(super) fn stays_valid_after_gc(&self, key: &[u8], commit_ts: Timestamp) -> bool {
         let newest = self.find(key).ok().and_then(|position| self.rows[position].newest_write());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }

@@ -48,7 +48,7 @@ pub(crate) const LOCK_LEASE_DURATION: std::time::Duration = std::time::Duration:
 /// The largest difference between the rates of two nodes' monotonic clocks, as for leader leases.
 pub(crate) const MAX_DRIFT_PERCENT: u64 = 5;
 /// How long a store honours a lock lease: [`LOCK_LEASE_DURATION`] and the allowance for drift.
-pub(crate) const GRACE_PERIOD: std::time::Duration =
+pub(crate) const LOCK_LEASE_WITH_DRIFT: std::time::Duration =
     std::time::Duration::from_millis(LOCK_LEASE_DURATION.as_millis() as u64 * (100 + MAX_DRIFT_PERCENT) / 100);
 /// How often the whole table is searched for expired locks. Locks that have waiters are removed sooner, by those
 /// waiters.
@@ -423,7 +423,7 @@ impl RowLocks {
     /// Starts a lease on the owner's locks, unless they have expired. They then cannot expire before it ends.
     pub fn start_lease(&mut self, owner: Timestamp, now: Instant) {
         if let Some(entry) = self.owners.get_mut(&owner).filter(|entry| entry.expires_at > now) {
-            entry.lease_end = entry.lease_end.max(now + GRACE_PERIOD);
+            entry.lease_end = entry.lease_end.max(now + LOCK_LEASE_WITH_DRIFT);
             entry.expires_at = entry.expires_at.max(entry.lease_end);
         }
     }

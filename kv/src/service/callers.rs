@@ -35,15 +35,15 @@ impl From<&RequestHeader> for CallerProcess {
 }
 
 #[derive(Default)]
-struct State {
+struct CallerRegistryState {
     /// The latest boot id that each store has announced.
     latest_boot_ids: BTreeMap<u64, u64>,
     /// For each calling process, the number of its writes that hold latches. Entries are removed only when the caller's
     /// node has restarted.
-    write_count_by_caller: BTreeMap<CallerProcess, usize>,
+    running_writes_by_caller: BTreeMap<CallerProcess, usize>,
 }
 
-impl State {
+impl CallerRegistryState {
     fn has_process_ended(&self, caller: CallerProcess) -> bool {
         self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot_id < *latest)
     }
@@ -52,7 +52,7 @@ impl State {
 /// Counts the running writes of each calling process, and refuses writes from processes that have ended.
 #[derive(Default)]
 pub(super) struct CallerRegistry {
-    state: Mutex<State>,
+    state: Mutex<CallerRegistryState>,
     write_ended: Notify,
 }
 
@@ -74,7 +74,7 @@ impl CallerRegistry {
         if state.has_process_ended(caller) && !serves_replaced_gateway {
             return None;
         }
-        *state.write_count_by_caller.entry(caller).or_default() += 1;
+        *state.running_writes_by_caller.entry(caller).or_default() += 1;
         Some(RunningWriteGuard { callers: self.clone(), caller })
     }
 
@@ -93,7 +93,7 @@ impl CallerRegistry {
             // Register for the notification before the check, so that a write that ends in between is not missed.
             write_ended.as_mut().enable();
             {
-                let running_writes = &mut self.state.lock().write_count_by_caller;
+                let running_writes = &mut self.state.lock().running_writes_by_caller;
                 running_writes.retain(|caller, count| *count > 0 || !earlier_callers.contains(caller));
                 if running_writes.range(earlier_callers.clone()).next().is_none() {
                     return;
@@ -108,7 +108,7 @@ impl Drop for RunningWriteGuard {
     fn drop(&mut self) {
         let has_caller_ended = {
             let mut state = self.callers.state.lock();
-            if let Some(count) = state.write_count_by_caller.get_mut(&self.caller) {
+            if let Some(count) = state.running_writes_by_caller.get_mut(&self.caller) {
                 *count -= 1;
             }
             state.has_process_ended(self.caller)

@@ -13,7 +13,7 @@ use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
 use super::{RequestContext, read::reply};
 use crate::{
     Reply,
-    feed::{FeedQuery, lock_index::BlockingLockHints, page::PageReader, range_set::RangeSet},
+    feed::{FeedQuery, lock_index::PossibleLockLocations, page::PageReader, range_set::RangeSet},
     mvcc::MvccError,
     planted::Planted,
 };
@@ -52,7 +52,7 @@ impl RequestContext<'_> {
         self.activate_feed_index().await?;
 
         // Region 0 stands for all regions that this store leads.
-        let response = match self.region_target.region {
+        let response = match self.addressed_region.region {
             RegionId(0) => self.read_store_changes(query).await,
             _ => self.read_region_changes(query).await?,
         };
@@ -65,7 +65,7 @@ impl RequestContext<'_> {
     async fn activate_feed_index(&self) -> Result<(), RegionError> {
         let index = &self.inner.caches.feed_index;
         index.lock().activate(self.inner.clock.now());
-        if index.lock().unknown_bounds_token().is_some() {
+        if index.lock().unknown_max_ts_token().is_some() {
             self.refresh_feed_ts_bound().await?;
         }
         Ok(())
@@ -74,10 +74,10 @@ impl RequestContext<'_> {
     /// Returns a fresh timestamp from PD, and tells the index of recent writes that no version unknown to it is newer.
     pub(super) async fn refresh_feed_ts_bound(&self) -> Result<proto::Timestamp, RegionError> {
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let token = self.inner.caches.feed_index.lock().unknown_bounds_token();
+        let token = self.inner.caches.feed_index.lock().unknown_max_ts_token();
         let fresh = self.fresh_timestamp().await?;
         if let Some(token) = token {
-            self.inner.caches.feed_index.lock().set_unknown_bounds(token, fresh);
+            self.inner.caches.feed_index.lock().fill_unknown_max_ts(token, fresh);
         }
         Ok(fresh)
     }
@@ -92,7 +92,7 @@ impl RequestContext<'_> {
             .await?;
 
         // The locks are listed before the snapshot, so that a commit in between shows up in one of the two.
-        let locks = self.wait_and_get_lock_hints(query, &ranges).await;
+        let locks = self.wait_then_locate_locks(query, &ranges).await;
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
         if snapshot.term != term {
@@ -128,7 +128,7 @@ impl RequestContext<'_> {
             });
         }
 
-        let locks = self.wait_and_get_lock_hints(query, &ranges).await;
+        let locks = self.wait_then_locate_locks(query, &ranges).await;
         let mut snapshot = store.engine_snapshot();
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
@@ -181,9 +181,9 @@ impl RequestContext<'_> {
     }
 
     /// Waits briefly for the small transactions that have locks in `ranges`, and returns where locks may be left.
-    async fn wait_and_get_lock_hints(&self, query: &FeedQuery, ranges: &RangeSet) -> BlockingLockHints {
+    async fn wait_then_locate_locks(&self, query: &FeedQuery, ranges: &RangeSet) -> PossibleLockLocations {
         if self.inner.planted_bug.has(Planted::FeedPassesLocks) {
-            return BlockingLockHints::default();
+            return PossibleLockLocations::default();
         }
 
         let index = &self.inner.caches.feed_index;
@@ -194,14 +194,14 @@ impl RequestContext<'_> {
             }
             self.inner.clock.sleep(LOCK_POLL_INTERVAL).await;
         }
-        index.lock().lock_index().lock_hints(query)
+        index.lock().lock_index().possible_lock_locations(query)
     }
 
     /// Reads one page for each of the sorted `regions`. `locks` must have been taken before `snapshot`.
     fn read_feed_pages(
         &self,
         query: &FeedQuery,
-        locks: &BlockingLockHints,
+        locks: &PossibleLockLocations,
         snapshot: &dyn Snapshot,
         regions: &[&KeyRange],
     ) -> Result<Vec<RegionFeedPage>, MvccError> {
@@ -212,7 +212,7 @@ impl RequestContext<'_> {
         let index = &self.inner.caches.feed_index;
         let limits = index.lock().limits();
         // The index of recent writes tells where new versions may be, so that the reader can skip the rest.
-        let versions = index.lock().version_hints(query);
+        let versions = index.lock().version_locations(query);
         let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
         index.lock().lock_index().narrow_lock_ranges(reader.into_scanned_lock_ranges());

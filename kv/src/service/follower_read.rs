@@ -58,7 +58,7 @@ pub struct FollowerReads {
     /// Latest-version reads served under a read lease. The other counters leave them out.
     pub under_lease: AtomicU64,
     /// The replicas that were too slow to apply a read index, and until when reads do not wait for them.
-    pub(super) lagging_until: Mutex<BTreeMap<RegionId, Instant>>,
+    pub(super) lagging_until_by_region: Mutex<BTreeMap<RegionId, Instant>>,
 }
 
 impl Service {
@@ -82,11 +82,11 @@ impl Service {
         }
 
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let unknown_bounds = inner.caches.feed_index.lock().unknown_bounds_token();
+        let unknown_bounds = inner.caches.feed_index.lock().unknown_max_ts_token();
         // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh_ts().await else { return };
         if let Some(token) = unknown_bounds {
-            inner.caches.feed_index.lock().set_unknown_bounds(token, now);
+            inner.caches.feed_index.lock().fill_unknown_max_ts(token, now);
         }
         for region in &led_regions {
             inner.caches.feed_index.lock().split_zones_at(&region.range);
@@ -126,7 +126,7 @@ impl RequestContext<'_> {
 
         // The row cache is no snapshot, so its values count only if the replica is still readable afterwards.
         let cached = self.read_index.map(|_| self.cached_values(&request.keys, read_ts));
-        let cached = cached.filter(|_| self.inner.store.applied(&self.region_target).is_some()).unwrap_or_default();
+        let cached = cached.filter(|_| self.inner.store.applied(&self.addressed_region).is_some()).unwrap_or_default();
         // Queue the missed keys for loading into the row cache. Their sizes are not known yet, and count as 0.
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         self.queue_rows_for_caching(misses.map(|(key, _)| (key, 0)));
@@ -141,7 +141,7 @@ impl RequestContext<'_> {
             Ok(Ok(pairs)) => {
                 Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
             }
-            Ok(Err(_locked)) => self.fall_back_on_lock(),
+            Ok(Err(_locked)) => self.fall_back_to_leader_on_lock(),
             Err(fault) => Ok(Some(get_error_reply(fault.into()))),
         }
     }
@@ -151,7 +151,7 @@ impl RequestContext<'_> {
     pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
         let mut response = GetResponse::default();
         // Timestamp zero accepts the replica's state however far it lags.
-        if let Some(snapshot) = self.inner.store.past_snapshot(&self.region_target, Timestamp::ZERO) {
+        if let Some(snapshot) = self.inner.store.past_snapshot(&self.addressed_region, Timestamp::ZERO) {
             check_keys_in_region(&snapshot.region, [key.as_ref()])?;
             let reader = self.mvcc_reader(&snapshot);
             if let (Ok(None), Ok((commit_ts, value))) = (reader.lock(key), reader.newest_value(key)) {
@@ -188,7 +188,9 @@ impl RequestContext<'_> {
         let page = self.scan_page_via_blocks(watch, &snapshot, range, request);
         let is_lock_error = |error: &KeyError| matches!(error.kind, Some(key_error::Kind::Locked(_)));
         match &page.response.body {
-            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(is_lock_error) => self.fall_back_on_lock(),
+            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(is_lock_error) => {
+                self.fall_back_to_leader_on_lock()
+            }
             _ => Ok(Some(self.mark_as_follower_read(page))),
         }
     }
@@ -204,7 +206,7 @@ impl RequestContext<'_> {
     pub(super) async fn follower_snapshot(&self, read_ts: Timestamp) -> Option<RegionSnapshot> {
         let mut snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,
-            None => self.inner.store.past_snapshot(&self.region_target, read_ts),
+            None => self.inner.store.past_snapshot(&self.addressed_region, read_ts),
         };
         match &mut snapshot {
             Some(snapshot) => self.inner.planted_bug.hide_locks(Planted::FollowerSkipsRuns, &mut snapshot.engine),
@@ -219,7 +221,7 @@ impl RequestContext<'_> {
         reply
     }
 
-    pub(super) fn fall_back_on_lock(&self) -> Result<Option<Reply>, RegionError> {
+    pub(super) fn fall_back_to_leader_on_lock(&self) -> Result<Option<Reply>, RegionError> {
         self.inner.follower_reads.locked.fetch_add(1, Ordering::Relaxed);
         self.fall_back_to_leader()
     }
@@ -227,7 +229,7 @@ impl RequestContext<'_> {
     /// Called when a read cannot be served as a follower read. If this store may be the leader, returns `None`, and the
     /// caller serves a normal leader read. Otherwise fails with the region error that redirects the client.
     pub(super) fn fall_back_to_leader(&self) -> Result<Option<Reply>, RegionError> {
-        match self.inner.store.try_snapshot(&self.region_target) {
+        match self.inner.store.try_snapshot(&self.addressed_region) {
             Some(Err(error)) => Err(error),
             // The caller of a read at an index has a fallback of its own.
             _ if self.read_index.is_some() => Err(RegionError::server_busy("a read at a log index", 0)),

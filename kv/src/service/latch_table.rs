@@ -13,10 +13,10 @@ const MIN_BULK_COMMAND_KEYS: usize = if cfg!(test) { 3 } else { 256 };
 
 /// The latches of a store, with the commands that wait for them.
 pub(super) struct LatchTable {
-    state: Mutex<State>,
+    state: Mutex<LatchTableState>,
 }
 
-struct State {
+struct LatchTableState {
     latches: Latches,
     waiters: BTreeMap<CommandId, oneshot::Sender<()>>,
     next_command_id: CommandId,
@@ -30,7 +30,7 @@ pub(super) struct LatchGuard {
 
 impl LatchTable {
     pub(super) fn new() -> Arc<Self> {
-        let state = State { latches: Latches::default(), waiters: BTreeMap::new(), next_command_id: 1 };
+        let state = LatchTableState { latches: Latches::default(), waiters: BTreeMap::new(), next_command_id: 1 };
         Arc::new(LatchTable { state: Mutex::new(state) })
     }
 

@@ -57,7 +57,7 @@ impl RequestContext<'_> {
         self.wait_for_read_leases_in(&range).await?;
 
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
-        let recent_write = self.recent_write_guard(&snapshot, None);
+        let recent_write = self.record_write_on_drop(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, latch_guard))).await?;
         answer(None)
     }

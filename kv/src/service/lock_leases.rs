@@ -26,10 +26,10 @@ use proto::{
 use raftstore::{Instant, RegionSnapshot};
 use tokio::sync::Notify;
 
-use super::{Inner, RequestContext, Service};
+use super::{RequestContext, Service, SharedServiceState};
 use crate::{
     planted::Planted,
-    row_locks::{GRACE_PERIOD, LockScope},
+    row_locks::{LOCK_LEASE_WITH_DRIFT, LockScope},
 };
 
 /// Maximum number of handovers that a store remembers. A forgotten one costs its region a full grace period.
@@ -96,7 +96,7 @@ impl Service {
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     /// Returns the end of the region's grace period, which may be in the past. That of a merge counts only if
     /// `is_affected` accepts the keys that the merge has added.
     fn grace_period_end(&self, region: &Region, term: Term, is_affected: impl Fn(&KeyRange) -> bool) -> Instant {
@@ -104,12 +104,14 @@ impl Inner {
         let now = self.clock.now();
 
         // A handover tells when the predecessors' leases really end, which may shorten the wait after an election.
-        let election_end = tenure.elected_at.map(|elected_at| elected_at + GRACE_PERIOD).filter(|end| *end > now);
+        let election_end =
+            tenure.elected_at.map(|elected_at| elected_at + LOCK_LEASE_WITH_DRIFT).filter(|end| *end > now);
         let election_end =
             election_end.map(|end| end.min(self.row_locks.lease_handovers.leases_end(region, term).unwrap_or(end)));
 
-        let merge = tenure.last_merge.filter(|(merged_at, keys)| *merged_at + GRACE_PERIOD > now && is_affected(keys));
-        let merge_end = merge.map(|(merged_at, _)| merged_at + GRACE_PERIOD);
+        let merge =
+            tenure.last_merge.filter(|(merged_at, keys)| *merged_at + LOCK_LEASE_WITH_DRIFT > now && is_affected(keys));
+        let merge_end = merge.map(|(merged_at, _)| merged_at + LOCK_LEASE_WITH_DRIFT);
         election_end.max(merge_end).unwrap_or_default()
     }
 
@@ -166,7 +168,7 @@ impl RequestContext<'_> {
         self.inner.row_locks.lease_handovers.record(LeaseHandover {
             scope: LockScope { region: RegionId(region_id), term: Term(term) },
             range: range.unwrap_or_default().into(),
-            leases_end: self.inner.clock.now() + Duration::from_micros(remaining_us).min(GRACE_PERIOD),
+            leases_end: self.inner.clock.now() + Duration::from_micros(remaining_us).min(LOCK_LEASE_WITH_DRIFT),
         });
     }
 }

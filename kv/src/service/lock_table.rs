@@ -25,7 +25,7 @@ use crate::{
 
 /// The row lock table of a store, with its waiting requests.
 pub(super) struct RowLockTable {
-    state: Mutex<State>,
+    state: Mutex<LockTableState>,
     /// The number of locked rows. It is usually zero, which lets writes skip the mutex.
     locked_row_count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
@@ -39,7 +39,7 @@ pub(super) struct RowLockTable {
 }
 
 #[derive(Default)]
-struct State {
+struct LockTableState {
     locks: RowLocks,
     waiters: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     last_waiter_id: u64,
@@ -106,7 +106,7 @@ impl RowLockTable {
     }
 
     /// Changes the lock table, and wakes the requests that are granted as a result.
-    fn update_and_wake<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Grant>) -> T) -> T {
+    fn update_and_wake_granted<T>(&self, change: impl FnOnce(&mut LockTableState, &mut Vec<Grant>) -> T) -> T {
         let mut state = self.state.lock();
         let mut grants = Vec::new();
         let result = change(&mut state, &mut grants);
@@ -131,7 +131,7 @@ impl RowLockTable {
     ) -> LockAttempt {
         let now = self.clock.now();
         let waiter_key = (request.owner, key.clone());
-        let attempt = self.update_and_wake(|state, grants| {
+        let attempt = self.update_and_wake_granted(|state, grants| {
             // While the region's locks are drained for a leader transfer, only the older transactions may take more.
             if state.draining_regions.get(&scope.region).is_some_and(|youngest| request.owner > *youngest) {
                 return LockAttempt::Gated;
@@ -167,7 +167,7 @@ impl RowLockTable {
     /// The transactions that hold a row of `range`, or wait for one.
     pub(super) fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
         let now = self.clock.now();
-        self.update_and_wake(|state, _| {
+        self.update_and_wake_granted(|state, _| {
             state.locks.sweep(now);
             state.locks.owners_in(range)
         })
@@ -200,7 +200,7 @@ impl RowLockTable {
         let claimant = Timestamp(request.start_ts);
         let is_upgrade = request.held.binary_search(key).is_ok();
         let until = self.clock.now() + lock_ttl;
-        self.update_and_wake(|state, _| state.locks.yield_to(stored_lock, key, claimant, is_upgrade, until));
+        self.update_and_wake_granted(|state, _| state.locks.yield_to(stored_lock, key, claimant, is_upgrade, until));
     }
 
     /// Tells deadlock detection that `owner` waits for the transactions `others` to end. Returns `None` unless `owner`
@@ -214,7 +214,7 @@ impl RowLockTable {
     ) -> Option<WaitEdgeGuard> {
         let (sender, wake_receiver) = oneshot::channel();
         let waiter_key = (owner, key.clone());
-        let id = self.update_and_wake(|state, _| {
+        let id = self.update_and_wake_granted(|state, _| {
             if !state.locks.begin_txn_wait(owner, key, others, waiter) {
                 return None;
             }
@@ -233,7 +233,7 @@ impl RowLockTable {
         if self.locked_row_count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        self.update_and_wake(|state, grants| {
+        self.update_and_wake_granted(|state, grants| {
             *grants = state.locks.release(owner, keys);
             if !state.waiters.is_empty() {
                 for key in keys {
@@ -245,7 +245,7 @@ impl RowLockTable {
 
     /// Weakens locks; see [`RowLocks::downgrade`].
     pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) {
-        self.update_and_wake(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
+        self.update_and_wake_granted(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
     /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
@@ -259,7 +259,7 @@ impl RowLockTable {
     ) -> bool {
         let now = self.clock.now();
         let Some(anchor_and_rows) = keys.split_first() else { return false };
-        self.update_and_wake(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
+        self.update_and_wake_granted(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
     }
 
     pub(super) fn has_packs(&self, owner: Timestamp) -> bool {
@@ -289,7 +289,7 @@ impl RowLockTable {
 
     pub(super) fn extend_ttl(&self, owners: &[u64], until: Instant) {
         let now = self.clock.now();
-        self.update_and_wake(|state, grants| {
+        self.update_and_wake_granted(|state, grants| {
             for owner in owners {
                 grants.extend(state.locks.keep(Timestamp(*owner), until, now));
             }
@@ -341,7 +341,7 @@ impl RowLockTable {
 
     pub(super) fn list_locks(&self, limit: usize) -> Vec<wire::RowLockStatus> {
         let now = self.clock.now();
-        self.update_and_wake(|state, _| {
+        self.update_and_wake_granted(|state, _| {
             state.locks.sweep(now);
             state.locks.list(limit)
         })
@@ -349,7 +349,7 @@ impl RowLockTable {
 
     pub(super) fn wait_edges(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
-        self.update_and_wake(|state, _| {
+        self.update_and_wake_granted(|state, _| {
             state.locks.sweep(now);
             state.locks.waits()
         })
@@ -357,7 +357,7 @@ impl RowLockTable {
 
     fn wait_edges_to_report(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
-        self.update_and_wake(|state, _| {
+        self.update_and_wake_granted(|state, _| {
             state.locks.sweep(now);
             state.locks.waits_to_report(|waiter, key| state.waiters.contains_key(&(waiter, key.clone())))
         })
@@ -411,7 +411,7 @@ impl RowLockTable {
         let txn = if is_soft { wait.holder } else { deadlock.victim };
         let waiter_key = (txn, wait.key.clone());
 
-        self.update_and_wake(|state, grants| {
+        self.update_and_wake_granted(|state, grants| {
             let key = &waiter_key.1;
             if is_soft && !state.locks.waits_for_txns(txn, key) {
                 grants.extend(state.locks.jump_queue(deadlock.victim, key));
@@ -435,13 +435,13 @@ impl LockWaiter {
     /// Takes the row lock ahead of earlier waiters. Returns `false` if a current holder conflicts with the request.
     pub(super) fn jump_queue(&self) -> bool {
         let (owner, key) = &self.waiter_key;
-        self.table.update_and_wake(|state, _| state.locks.jump_queue(*owner, key).is_some())
+        self.table.update_and_wake_granted(|state, _| state.locks.jump_queue(*owner, key).is_some())
     }
 
     /// Cancels this request, and removes it from the row's lock queue.
     pub(super) fn cancel(&self) {
         let (owner, key) = &self.waiter_key;
-        self.table.update_and_wake(|state, grants| *grants = state.locks.give_up(*owner, key));
+        self.table.update_and_wake_granted(|state, grants| *grants = state.locks.give_up(*owner, key));
     }
 }
 

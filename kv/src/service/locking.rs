@@ -168,7 +168,7 @@ impl RequestContext<'_> {
             check_keys_in_region(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             self.wait_for_grace_period(&snapshot, keys).await?;
             self.detect_durable_locks(&snapshot);
-            match (self.own_prewritten_keys(&snapshot, request), self.uncommitted_rows(&snapshot, request)) {
+            match (self.own_prewritten_keys(&snapshot, request), self.locked_absent_rows(&snapshot, request)) {
                 (Ok(own_keys), Ok(absent_rows)) => (lock_scope_of(&snapshot), own_keys, absent_rows),
                 (Err(fault), _) | (_, Err(fault)) => return Ok(error_response(fault.into())),
             }
@@ -213,7 +213,7 @@ impl RequestContext<'_> {
     /// `key` by a large transaction's prewritten lock. The client will request the rows again.
     ///
     /// The large transaction may have written those rows too, and must not end up waiting for this request's locks.
-    fn release_locks_after(&self, request: &LockRowsRequest, key: &Bytes) {
+    fn release_locks_past_key(&self, request: &LockRowsRequest, key: &Bytes) {
         let new_keys = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.row_locks.release(Timestamp(request.start_ts), &Vec::from_iter(new_keys.cloned()));
     }
@@ -271,7 +271,7 @@ impl RequestContext<'_> {
         if request.spilled {
             let reader = self.mvcc_reader(snapshot);
             for key in &request.keys {
-                if reader.lock(key)?.is_some_and(|lock| satisfies_request(&lock, request)) {
+                if reader.lock(key)?.is_some_and(|lock| is_own_sufficient_lock(&lock, request)) {
                     own_keys.insert(key.clone());
                 }
             }
@@ -285,7 +285,7 @@ impl RequestContext<'_> {
     ///
     /// If a single-row request has no `snapshot_ts` and must wait, this also sets `snapshot_ts` to the row's current
     /// commit timestamp. A delete or move during the wait can then be reported.
-    fn uncommitted_rows(
+    fn locked_absent_rows(
         &self,
         snapshot: &RegionSnapshot,
         request: &mut LockRowsRequest,
@@ -511,14 +511,14 @@ impl RequestContext<'_> {
     /// it. The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the
     /// request.
     fn transfer_lock_to_prewriter(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
-        if is_compatible(lock, request) {
+        if is_lock_compatible(lock, request) {
             return;
         }
 
         match (&lock.spilled, request.policy()) {
             (Some(_), _) => {
                 self.inner.row_locks.transfer_lock_to(lock, key, request, SPILLED_ROW_LOCK_TTL);
-                self.release_locks_after(request, key);
+                self.release_locks_past_key(request, key);
             }
             (None, RowLockPolicy::Wait) => {
                 self.inner.row_locks.transfer_lock_to(lock, key, request, MAX_WAIT_FOR_PREWRITE)
@@ -634,12 +634,12 @@ fn error_response(error: KeyError) -> LockRowsResponse {
 }
 
 /// Returns whether `lock` is the requester's own, and holds the row at least in the requested mode.
-fn satisfies_request(lock: &Lock, request: &LockRowsRequest) -> bool {
+fn is_own_sufficient_lock(lock: &Lock, request: &LockRowsRequest) -> bool {
     lock.start_ts.0 == request.start_ts && lock.mode() >= request.mode()
 }
 
 /// Returns whether the requester may hold the row beside another transaction's `lock`.
-fn is_compatible(lock: &Lock, request: &LockRowsRequest) -> bool {
+fn is_lock_compatible(lock: &Lock, request: &LockRowsRequest) -> bool {
     request.mode() == RowLockMode::KeyShare && lock.allows_key_share()
 }
 
@@ -659,7 +659,8 @@ fn read_rows(
             continue;
         }
 
-        let is_passed = |lock: &Lock| is_compatible(lock, request) && request.running_txns.contains(&lock.start_ts.0);
+        let is_passed =
+            |lock: &Lock| is_lock_compatible(lock, request) && request.running_txns.contains(&lock.start_ts.0);
         let lock = reader.lock(key)?.filter(|lock| !is_passed(lock));
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
             // A write that ends the row is left to become a version, from which `with_delete_or_move_info` reports it.
@@ -681,7 +682,7 @@ fn read_rows(
 
         // A write that the requester has spilled takes the place of the committed value.
         let (commit_ts, committed_value) = reader.newest_value(key)?;
-        let is_own = lock.as_ref().is_some_and(|lock| satisfies_request(lock, request));
+        let is_own = lock.as_ref().is_some_and(|lock| is_own_sufficient_lock(lock, request));
         let own_write = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
         let own_generation = own_write.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
         let value = match lock.map_or(OwnWrite::Unchanged, |lock| lock.own(u64::MAX)) {

@@ -35,7 +35,7 @@ mod lock_table;
 mod locking;
 mod pd_time;
 mod proposal;
-mod pushed_commits;
+mod pushed_commit_txns;
 mod quiesce;
 mod read;
 mod read_barrier;
@@ -121,10 +121,10 @@ pub struct CacheLimits {
 /// The kv service of one store. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
-    inner: Arc<Inner>,
+    inner: Arc<SharedServiceState>,
 }
 
-struct Inner {
+struct SharedServiceState {
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
     spawner: Arc<dyn Spawn>,
@@ -146,14 +146,14 @@ struct Inner {
 #[derive(Default)]
 struct NodeServices {
     gateway: OnceLock<Arc<dyn GatewayService>>,
-    conflict_tracker: OnceLock<Arc<ConflictTracker>>,
+    serializable_conflicts: OnceLock<Arc<ConflictTracker>>,
     vector_search: OnceLock<Arc<dyn VectorSearch>>,
 }
 
 /// The context of one request.
 struct RequestContext<'a> {
-    inner: &'a Inner,
-    region_target: Target,
+    inner: &'a SharedServiceState,
+    addressed_region: Target,
     deadline: Instant,
     /// Whether a follower may answer.
     allows_follower_read: bool,
@@ -177,7 +177,7 @@ impl Service {
         let caches = Arc::<Caches>::default();
         store.observe(caches.clone());
 
-        let inner = Inner {
+        let inner = SharedServiceState {
             store,
             clock: clock.clone(),
             spawner,
@@ -284,9 +284,9 @@ impl Service {
     /// are unknown.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
-            client.conflict_tracker().note_restart();
+            client.serializable_conflicts().note_restart();
         }
-        let _ = self.inner.node_services.conflict_tracker.set(Arc::clone(client.conflict_tracker()));
+        let _ = self.inner.node_services.serializable_conflicts.set(Arc::clone(client.serializable_conflicts()));
     }
 
     /// Returns the row lock waits on this store.
@@ -311,7 +311,7 @@ impl Service {
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     /// Builds the request's context, runs the handler of its kind, and adds the store's counters to the reply.
     async fn handle_request(self: &Arc<Self>, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let timeout = match header.deadline_ms {
@@ -332,7 +332,7 @@ impl Inner {
         let caller_store = header.caller_store.into();
         let call = RequestContext {
             inner: self,
-            region_target: target,
+            addressed_region: target,
             deadline: started_at + timeout,
             allows_follower_read: header.any_replica,
             read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
@@ -377,7 +377,7 @@ impl Inner {
 
         // If the disk has failed a read and another replica can take over, the client retries instead of failing.
         let is_unreadable = reply.response.body.as_ref().is_some_and(is_engine_read_error);
-        if is_unreadable && self.store.read_failed(call.region_target.region) {
+        if is_unreadable && self.store.read_failed(call.addressed_region.region) {
             let message = "the replica cannot be read, and another is to lead".into();
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
@@ -429,21 +429,21 @@ impl RequestContext<'_> {
     /// election or merge is in progress, waits briefly for it, which is usually faster than a retry by the client.
     async fn snapshot(&self) -> Result<RegionSnapshot, RegionError> {
         let store = &self.inner.store;
-        let mut attempt = store.try_snapshot(&self.region_target);
+        let mut attempt = store.try_snapshot(&self.addressed_region);
         if let Some(Err(error)) = &attempt
             && error.is_passing()
         {
             let max_wait = self.deadline.since(self.inner.clock.now()).min(ELECTION_OR_MERGE_WAIT);
-            let settled = store.settled(self.region_target.region);
+            let settled = store.settled(self.addressed_region.region);
             if let Either::Right(_) = select(settled, self.inner.clock.sleep(max_wait)).await {
-                tracing::debug!(region = self.region_target.region.0, %error, "it does not settle");
+                tracing::debug!(region = self.addressed_region.region.0, %error, "it does not settle");
             }
-            attempt = store.try_snapshot(&self.region_target);
+            attempt = store.try_snapshot(&self.addressed_region);
         }
 
         match attempt {
             Some(snapshot) => snapshot,
-            None => self.await_with_deadline("asking the quorum", store.snapshot(&self.region_target)).await?,
+            None => self.await_with_deadline("asking the quorum", store.snapshot(&self.addressed_region)).await?,
         }
     }
 }

@@ -69,7 +69,7 @@ impl RequestContext<'_> {
 
         // Under the leader lease, a read that the row cache answers in full needs no snapshot.
         let version_ts = if reads_newest { Timestamp::MAX } else { read_ts };
-        let leased_region = self.inner.store.leased(&self.region_target);
+        let leased_region = self.inner.store.leased(&self.addressed_region);
         let cached = if leased_region.is_some() { self.cached_values(&request.keys, version_ts) } else { Vec::new() };
         let (region, snapshot) = match leased_region {
             Some(region) if cached.iter().all(Option::is_some) => (region, None),

@@ -26,7 +26,7 @@ use proto::{
 };
 use raftstore::{RegionSnapshot, Role, Target};
 
-use super::{Inner, RequestContext, Service, read::reply};
+use super::{RequestContext, Service, SharedServiceState, read::reply};
 use crate::{Reply, planted::Planted};
 
 /// Maximum number of regions in a barrier, which keeps it a short request.
@@ -65,9 +65,9 @@ impl Service {
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     fn is_replica_lagging(&self, region: RegionId) -> bool {
-        self.follower_reads.lagging_until.lock().get(&region).is_some_and(|until| self.clock.now() < *until)
+        self.follower_reads.lagging_until_by_region.lock().get(&region).is_some_and(|until| self.clock.now() < *until)
     }
 
     /// Returns the read index of one region for the follower on `caller`. `max_ts` must have been raised to `ts`.
@@ -143,22 +143,22 @@ impl RequestContext<'_> {
     /// Returns a snapshot of this store's replica once it has applied `index`, or `None` if that takes too long.
     pub(super) async fn snapshot_at_index(&self, index: LogIndex) -> Option<RegionSnapshot> {
         let inner = self.inner;
-        let region = self.region_target.region;
+        let region = self.addressed_region.region;
         let index = if inner.planted_bug.has(Planted::ReadBelowReadIndex) { LogIndex(0) } else { index };
 
-        if inner.store.applied(&self.region_target)?.1 < index
+        if inner.store.applied(&self.addressed_region)?.1 < index
             && !inner.is_replica_lagging(region)
             && let Either::Right(_) =
                 select(inner.store.wait_applied(region, index), inner.clock.sleep(APPLY_TIMEOUT)).await
         {
             // The wait has timed out. For a while, reads will not wait for this replica.
             let now = inner.clock.now();
-            let mut lagging = inner.follower_reads.lagging_until.lock();
+            let mut lagging = inner.follower_reads.lagging_until_by_region.lock();
             lagging.retain(|_, until| now < *until);
             lagging.insert(region, now + LAGGING_REPLICA_BACKOFF);
         }
 
-        inner.store.applied_snapshot(&self.region_target, index)
+        inner.store.applied_snapshot(&self.addressed_region, index)
     }
 }
 

@@ -23,8 +23,8 @@ use proto::{
 use raftstore::{Instant, Target};
 
 use super::{
-    BUSY_BACKOFF_MS, CallerProcess, DEFAULT_REQUEST_TIMEOUT, Inner, RequestContext, Service, check_keys_in_region,
-    read::reply,
+    BUSY_BACKOFF_MS, CallerProcess, DEFAULT_REQUEST_TIMEOUT, RequestContext, Service, SharedServiceState,
+    check_keys_in_region, read::reply,
 };
 use crate::{
     Reply,
@@ -59,7 +59,7 @@ pub(super) struct SequenceTable {
 struct SequenceEntry {
     sequence: Arc<Sequence>,
     /// The region of the last request.
-    region_target: Target,
+    addressed_region: Target,
     expires_at: Instant,
 }
 
@@ -73,7 +73,7 @@ struct Sequence {
 
 /// Keeps the sequences of a range from getting a new reserve. Each draw commits until the guard is dropped.
 pub struct SequenceFlushGuard {
-    inner: Arc<Inner>,
+    inner: Arc<SharedServiceState>,
     range: KeyRange,
 }
 
@@ -110,17 +110,17 @@ impl Service {
     pub async fn flush_sequences(&self, range: &KeyRange) -> SequenceFlushGuard {
         self.inner.caches.sequences.lock().ranges_being_flushed.push(range.clone());
         let guard = SequenceFlushGuard { inner: self.inner.clone(), range: range.clone() };
-        self.inner.flush_range(range).boxed().await;
+        self.inner.flush_sequences_in_range(range).boxed().await;
         guard
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     /// Returns the context for work that no request owns.
     fn background_request_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
         RequestContext {
             inner: self,
-            region_target: target,
+            addressed_region: target,
             deadline,
             allows_follower_read: false,
             read_index: None,
@@ -139,7 +139,7 @@ impl Inner {
         let expires_at = self.clock.now() + if is_draw { IDLE_TIMEOUT } else { Duration::ZERO };
         let mut table = self.caches.sequences.lock();
         if let Some(entry) = table.entries.get_mut(key) {
-            entry.region_target = target;
+            entry.addressed_region = target;
             entry.expires_at = entry.expires_at.max(expires_at);
             return entry.sequence.clone();
         }
@@ -147,7 +147,7 @@ impl Inner {
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
         table.entries.insert(
             sequence.key.clone(),
-            SequenceEntry { sequence: sequence.clone(), region_target: target, expires_at },
+            SequenceEntry { sequence: sequence.clone(), addressed_region: target, expires_at },
         );
         if !table.has_maintenance_task {
             table.has_maintenance_task = true;
@@ -166,9 +166,9 @@ impl Inner {
             let mut targets = BTreeMap::new();
             let mut victims = Vec::new();
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
-                entry.sequence.allocator.lock().decay_demand();
+                entry.sequence.allocator.lock().decay_requested_count();
                 if entry.expires_at > now && position < MAX_SEQUENCES {
-                    targets.insert(entry.region_target.region, entry.region_target);
+                    targets.insert(entry.addressed_region.region, entry.addressed_region);
                 } else {
                     victims.push(entry.clone());
                 }
@@ -179,7 +179,7 @@ impl Inner {
             }
 
             // Store their exact state first, so that their reserved values are not lost as a gap.
-            self.flush_entries(victims.clone()).await;
+            self.flush_sequence_entries(victims.clone()).await;
             let mut table = self.caches.sequences.lock();
             for SequenceEntry { sequence, expires_at, .. } in victims {
                 // A draw during the flush may have made a new reserve.
@@ -195,17 +195,17 @@ impl Inner {
         }
     }
 
-    async fn flush_range(&self, range: &KeyRange) {
+    async fn flush_sequences_in_range(&self, range: &KeyRange) {
         let is_inside = |entry: &&SequenceEntry| range.contains(&entry.sequence.key);
         let entries = Vec::from_iter(self.caches.sequences.lock().entries.values().filter(is_inside).cloned());
-        self.flush_entries(entries).await;
+        self.flush_sequence_entries(entries).await;
     }
 
     /// Stores the exact state of each sequence, so that its unused values leave no gap. Failures are only logged.
-    async fn flush_entries(&self, entries: Vec<SequenceEntry>) {
+    async fn flush_sequence_entries(&self, entries: Vec<SequenceEntry>) {
         let deadline = self.clock.now() + FLUSH_TIMEOUT;
         let flush = |entry: SequenceEntry| async move {
-            let context = self.background_request_context(self.with_current_epoch(entry.region_target), deadline);
+            let context = self.background_request_context(self.with_current_epoch(entry.addressed_region), deadline);
             if let Err(error) = context.flush_sequence(&entry.sequence).await {
                 tracing::debug!(?error, "a sequence was not flushed");
             }
@@ -242,7 +242,7 @@ impl Inner {
 impl RequestContext<'_> {
     pub(super) async fn handle_sequence_request(
         &self,
-        inner: &Arc<Inner>,
+        inner: &Arc<SharedServiceState>,
         request: SequenceRequest,
     ) -> Result<Reply, RegionError> {
         let (state, error) = match self.serve_sequence(inner, request).await {
@@ -256,7 +256,7 @@ impl RequestContext<'_> {
     pub(super) async fn flush_sequences(&self, request: FlushSequencesRequest) -> Result<Reply, RegionError> {
         // Only the leader may answer.
         self.snapshot().await?;
-        self.inner.flush_range(&request.range.unwrap_or_default().into()).await;
+        self.inner.flush_sequences_in_range(&request.range.unwrap_or_default().into()).await;
         Ok(reply(Body::FlushSequences(FlushSequencesResponse {})))
     }
 
@@ -264,23 +264,23 @@ impl RequestContext<'_> {
     /// write that extends it. Returns `None` if the sequence was deleted.
     async fn serve_sequence(
         &self,
-        inner: &Arc<Inner>,
+        inner: &Arc<SharedServiceState>,
         request: SequenceRequest,
     ) -> Result<Option<SequenceState>, SequenceError> {
         let (version, _) = self.read_sequence(&request.key).await?;
         let is_draw = request.count > 0 && request.give_back.is_none();
-        let sequence = inner.sequence_at(&request.key, self.region_target, is_draw);
+        let sequence = inner.sequence_at(&request.key, self.addressed_region, is_draw);
 
         // The reserve counts only while the allocator's own commit is the key's newest version.
         let state = {
             let mut allocator = sequence.allocator.lock();
-            allocator.add_demand(if is_draw { request.count } else { 0 });
+            allocator.count_requested_values(if is_draw { request.count } else { 0 });
             let is_valid = allocator.has_version(version) || inner.planted_bug.has(Planted::KeepStaleReserve);
             if is_valid { allocator.serve_from_reserve(&request) } else { None }
         };
         if let Some(state) = state {
             if state.count > 0 {
-                inner.start_refill_if_due(sequence, self.region_target);
+                inner.start_refill_if_due(sequence, self.addressed_region);
             }
             return Ok(Some(state));
         }
@@ -288,7 +288,7 @@ impl RequestContext<'_> {
         // The write runs in a task of its own, so that the allocator learns its outcome even if this request is
         // cancelled.
         let inner = inner.clone();
-        let target = self.region_target;
+        let target = self.addressed_region;
         let deadline = self.deadline;
         let mark = PathMark::now();
         let (sender, receiver) = oneshot::channel();

@@ -138,9 +138,9 @@ impl RequestContext<'_> {
         let pages = SpanPagesBuilder { uses_cache: self.read_index.is_some(), ..pages };
         let response = self.read_spans(spans.to_vec(), pages, Some(snapshot)).await?;
         match response.error {
-            Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_on_lock(),
+            Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_to_leader_on_lock(),
             // The row cache is no snapshot, so the replica must still be readable.
-            _ if self.inner.store.applied(&self.region_target).is_none() => self.fall_back_to_leader(),
+            _ if self.inner.store.applied(&self.addressed_region).is_none() => self.fall_back_to_leader(),
             _ => Ok(Some(self.mark_as_follower_read(reply(Body::ScanSpans(response))))),
         }
     }
@@ -159,7 +159,7 @@ impl RequestContext<'_> {
         }
 
         // Under the leader lease, a snapshot is taken only once the row cache cannot answer.
-        let (region, snapshot) = match self.inner.store.leased(&self.region_target) {
+        let (region, snapshot) = match self.inner.store.leased(&self.addressed_region) {
             Some(region) => (region, None),
             None => {
                 let snapshot = Box::pin(self.snapshot()).await?;

@@ -53,7 +53,7 @@ impl RequestContext<'_> {
             self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut latched.snapshot.engine);
         }
         // With these bounds, the change feed's index can spare `prewrite_reader` its look-ups.
-        if self.inner.caches.feed_index.lock().unknown_bounds_token().is_some() {
+        if self.inner.caches.feed_index.lock().unknown_max_ts_token().is_some() {
             self.refresh_feed_ts_bound().await?;
         }
 
@@ -120,7 +120,7 @@ impl RequestContext<'_> {
             bypassed_txns: Vec::new(),
         };
 
-        let hints = self.inner.caches.feed_index.lock().complete_version_hints(&query);
+        let hints = self.inner.caches.feed_index.lock().complete_version_locations(&query);
         let has_no_newer_version = hints.is_some_and(|hints| !hints.may_have_version(&range, &query));
         let max_commit_ts = has_no_newer_version.then_some(since);
         Reader::for_keys(&*snapshot.engine, keys).with_max_commit_ts(max_commit_ts)

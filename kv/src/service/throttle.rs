@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use proto::Timestamp;
 
-use super::{Inner, RequestContext, Service};
+use super::{RequestContext, Service, SharedServiceState};
 use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
@@ -56,7 +56,7 @@ impl Service {
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     fn max_commit_ts(&self) -> Timestamp {
         Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed))
     }
@@ -81,7 +81,7 @@ impl RequestContext<'_> {
     /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
     pub(super) async fn throttle_write(&self, bytes: usize) {
         let inner = self.inner;
-        let region = self.region_target.region;
+        let region = self.addressed_region.region;
         let control = &inner.throttle.flow_control;
         // Any write is delayed while the engine's compaction is behind. A large one also depends on how far replication
         // lags.

@@ -65,7 +65,7 @@ impl RequestContext<'_> {
         let accepted = self
             .inner
             .node_services
-            .conflict_tracker
+            .serializable_conflicts
             .get()
             .is_some_and(|conflicts| conflicts.handle_reorder_request(request));
         reply(Body::Reorder(ReorderResponse { accepted }))

@@ -290,7 +290,7 @@ impl RequestContext<'_> {
 
         // A reader has pushed the transaction. Later readers wait for it instead, so that its next attempt succeeds.
         if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
-            self.inner.caches.pushed_commits.lock().insert(request.start_ts);
+            self.inner.caches.pushed_commit_txns.lock().insert(request.start_ts);
         }
         Ok(reply(Body::Commit(response)))
     }
@@ -307,7 +307,7 @@ impl RequestContext<'_> {
     /// above the caller's snapshot (`pass_ts`, where 0 asks for no push).
     pub(super) async fn check_txn_status(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
         // A push has made this transaction's commit fail once, and further ones could starve it.
-        if self.inner.caches.pushed_commits.lock().contains(request.start_ts) {
+        if self.inner.caches.pushed_commit_txns.lock().contains(request.start_ts) {
             request.pass_ts = 0;
         }
 
@@ -386,7 +386,7 @@ impl RequestContext<'_> {
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
-        let recent_write = self.recent_write_guard(&snapshot, None);
+        let recent_write = self.record_write_on_drop(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, latch_guard))).await?;
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
@@ -410,7 +410,7 @@ impl RequestContext<'_> {
         let (batch, response) = match evaluation {
             Ok(evaluation) => evaluation,
             Err(fault) => {
-                tracing::error!(region = %self.region_target.region, %fault, "stored transactions can't be read");
+                tracing::error!(region = %self.addressed_region.region, %fault, "stored transactions can't be read");
                 return Ok(refuse(fault.into()));
             }
         };
@@ -458,13 +458,13 @@ impl RequestContext<'_> {
 
         // A key has at most one lock, so a run must give up each key whose lock the batch changes.
         if let Err(fault) = txn::dissolve_runs(&self.mvcc_reader(&latched.snapshot), &mut batch) {
-            self.inner.store.read_failed(self.region_target.region);
+            self.inner.store.read_failed(self.addressed_region.region);
             return Err(RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS));
         }
 
         let LatchedSnapshot { latch_guard, snapshot, prewrite_guard, write_guard, decided_commit, prewritten_keys } =
             latched;
-        let recent_write = prewritten_keys.map(|keys| self.recent_write_guard(&snapshot, Some(&keys)));
+        let recent_write = prewritten_keys.map(|keys| self.record_write_on_drop(&snapshot, Some(&keys)));
         let unlocks_if_refused = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let on_outcome = move |is_applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
@@ -490,7 +490,7 @@ impl RequestContext<'_> {
     ) -> Result<(), RegionError> {
         let inner = self.inner;
         // The batch was computed in the snapshot's term. In a later one, another leader may have written in between.
-        let target = Target { term: Some(snapshot.term), ..self.region_target };
+        let target = Target { term: Some(snapshot.term), ..self.addressed_region };
         let proposal = Proposal::start(inner.store.clone(), inner.spawner.clone(), target, batch, on_outcome);
 
         // For latency accounting, replication counts as one round trip if the region has other replicas.

@@ -33,7 +33,7 @@ pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_OVERLAPPING_RUNS;
 const MIN_LOCKS_PER_RUN: usize = 2;
 
 /// The fields of a key's first lock that differ from key to key.
-pub(super) struct NewLock<'a> {
+pub(super) struct PerKeyLockFields<'a> {
     pub(super) kind: WriteKind,
     pub(super) generation: u64,
     pub(super) allows_key_share: bool,
@@ -42,10 +42,10 @@ pub(super) struct NewLock<'a> {
     pub(super) value: &'a [u8],
 }
 
-impl<'a> From<&'a Mutation> for NewLock<'a> {
+impl<'a> From<&'a Mutation> for PerKeyLockFields<'a> {
     fn from(mutation: &'a Mutation) -> Self {
         let Mutation { generation, allows_key_share, row_end, history, value, .. } = mutation;
-        NewLock {
+        PerKeyLockFields {
             kind: mutation.kind().into(),
             generation: *generation,
             allows_key_share: *allows_key_share,
@@ -70,7 +70,7 @@ impl<'a> RunLockBuilder<'a> {
         RunLockBuilder { request, lock_suffixes: Vec::new(), entries: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, key: &'a [u8], lock: NewLock<'_>) {
+    pub(super) fn push(&mut self, key: &'a [u8], lock: PerKeyLockFields<'_>) {
         let start = self.lock_suffixes.len();
         let start_ts = Timestamp(self.request.start_ts);
         self.lock_suffixes.extend_from_slice(&lock.generation.to_be_bytes());
@@ -152,7 +152,7 @@ pub(super) fn resolve_whole_runs<'k>(
         let mut scratch = Vec::new();
         for run in txn_runs_in_range(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
             let run = run?;
-            let Some(positions) = positions_of_entries(&run, keys, &mut scratch) else { continue };
+            let Some(positions) = positions_of_run_keys(&run, keys, &mut scratch) else { continue };
 
             // The locks of a run share their header, so the first stands for all.
             run.value_into(0, &mut scratch);
@@ -176,7 +176,7 @@ pub(super) fn resolve_whole_runs<'k>(
 }
 
 /// Returns the position in the sorted `keys` of each key of `run`, or `None` if one is missing.
-fn positions_of_entries(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Option<Vec<usize>> {
+fn positions_of_run_keys(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Option<Vec<usize>> {
     let mut positions = Vec::new();
     let mut next = 0;
     for entry in 0..run.entry_count() {
@@ -230,8 +230,10 @@ mod tests {
         let mut packer = RunLockBuilder::new(&request);
         for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
             let kind = WriteKind::Put;
-            packer
-                .push(key, NewLock { kind, generation: 3, allows_key_share: true, row_end: None, history: &[], value });
+            packer.push(
+                key,
+                PerKeyLockFields { kind, generation: 3, allows_key_share: true, row_end: None, history: &[], value },
+            );
         }
         let mut actual = Batch::default();
         packer.finish(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();

@@ -11,7 +11,7 @@ use proto::{
 
 use super::{
     key_error, prewrite_failed,
-    runs::{NewLock, RunLockBuilder},
+    runs::{PerKeyLockFields, RunLockBuilder},
 };
 use crate::{
     SortedRun,
@@ -86,11 +86,12 @@ pub fn write_sorted(
             break;
         }
 
-        let is_free =
-            lock.is_none() && !is_locked_by_other && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?;
+        let is_free = lock.is_none()
+            && !is_locked_by_other
+            && has_no_write_conflict(reader, key, kind, Timestamp(writes.seen_ts))?;
         // Only a late request finds the primary free, and must not lock it again.
         if is_free && key != request.primary {
-            let new_lock = NewLock {
+            let new_lock = PerKeyLockFields {
                 kind: kind.into(),
                 generation: writes.generation,
                 allows_key_share: kind == MutationKind::Put,
@@ -110,7 +111,12 @@ pub fn write_sorted(
 }
 
 /// Returns whether `key` has no version above `seen_ts`, and for an insert no value.
-fn is_unchanged(reader: &Reader<'_>, key: &[u8], kind: MutationKind, seen_ts: Timestamp) -> Result<bool, MvccError> {
+fn has_no_write_conflict(
+    reader: &Reader<'_>,
+    key: &[u8],
+    kind: MutationKind,
+    seen_ts: Timestamp,
+) -> Result<bool, MvccError> {
     let is_insert = kind == MutationKind::Insert;
     if !is_insert && reader.has_no_commit_after(seen_ts) {
         return Ok(true);

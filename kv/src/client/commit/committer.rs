@@ -196,7 +196,7 @@ struct InFlightRequest {
 }
 
 #[derive(Debug)]
-enum Phase {
+enum CommitPhase {
     Prewriting,
     /// The reads are being validated, and `runs` are prewritten afterwards.
     Validating {
@@ -229,7 +229,7 @@ enum Phase {
 #[derive(Debug)]
 pub struct Committer {
     mutations: Vec<Mutation>,
-    phase: Phase,
+    phase: CommitPhase,
     in_flight_requests: BTreeMap<SendId, InFlightRequest>,
     prewritten_ranges: Vec<MutationRange>,
     /// The protocol to use instead of 1PC if the transaction needs more than one request.
@@ -262,7 +262,7 @@ impl Committer {
         let fallback_protocol = if fits_async_commit && allows_one_pc { Protocol::Async } else { Protocol::TwoPc };
         Committer {
             mutations,
-            phase: Phase::Prewriting,
+            phase: CommitPhase::Prewriting,
             in_flight_requests: BTreeMap::new(),
             prewritten_ranges: Vec::new(),
             fallback_protocol,
@@ -281,7 +281,7 @@ impl Committer {
     /// prewrite phase is skipped. `primary` contains only the mutation of the primary key.
     pub fn spilled(primary: Vec<Mutation>) -> Self {
         let all = 0..primary.len();
-        Committer { phase: Phase::Timestamp, prewritten_ranges: vec![all], ..Self::new(primary, false, false) }
+        Committer { phase: CommitPhase::Timestamp, prewritten_ranges: vec![all], ..Self::new(primary, false, false) }
     }
 
     /// Returns the transaction's mutations, sorted by key.
@@ -292,27 +292,27 @@ impl Committer {
     /// Returns whether the transaction has prewritten locks, whose TTL must be extended by heartbeats.
     pub fn holds_locks(&self) -> bool {
         match self.phase {
-            Phase::Prewriting | Phase::Timestamp => !self.prewritten_ranges.is_empty(),
-            Phase::Committing { .. } => true,
-            Phase::Validating { .. } | Phase::CheckingPrimary { .. } | Phase::Done => false,
+            CommitPhase::Prewriting | CommitPhase::Timestamp => !self.prewritten_ranges.is_empty(),
+            CommitPhase::Committing { .. } => true,
+            CommitPhase::Validating { .. } | CommitPhase::CheckingPrimary { .. } | CommitPhase::Done => false,
         }
     }
 
     /// Returns whether the commit is in its prewrite phase.
     pub fn is_prewriting(&self) -> bool {
-        matches!(self.phase, Phase::Prewriting)
+        matches!(self.phase, CommitPhase::Prewriting)
     }
 
     /// Handles an event, and returns the effects to perform.
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         match self.phase {
-            Phase::Prewriting => self.step_prewriting(event, &mut effects),
-            Phase::Validating { .. } => self.step_validating(event, &mut effects),
-            Phase::Timestamp => self.step_fetching_commit_ts(event, &mut effects),
-            Phase::Committing { .. } => self.step_committing(event, &mut effects),
-            Phase::CheckingPrimary { .. } => self.step_primary_check(event, &mut effects),
-            Phase::Done => {}
+            CommitPhase::Prewriting => self.step_prewriting(event, &mut effects),
+            CommitPhase::Validating { .. } => self.step_validating(event, &mut effects),
+            CommitPhase::Timestamp => self.step_fetching_commit_ts(event, &mut effects),
+            CommitPhase::Committing { .. } => self.step_committing(event, &mut effects),
+            CommitPhase::CheckingPrimary { .. } => self.step_primary_check(event, &mut effects),
+            CommitPhase::Done => {}
         }
         effects
     }
@@ -392,20 +392,20 @@ impl Committer {
             return self.finish_committed(self.min_commit_ts, effects);
         }
 
-        self.phase = Phase::Timestamp;
+        self.phase = CommitPhase::Timestamp;
         effects.push(Effect::TakeTimestamp);
     }
 
     /// Starts to validate a serializable transaction's reads. The mutations in `runs` are prewritten afterwards.
     /// `may_have_executed` is true if an earlier 1PC request with those mutations got no response.
     fn start_read_validation(&mut self, runs: Vec<MutationRange>, may_have_executed: bool, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Validating { runs, may_have_executed };
+        self.phase = CommitPhase::Validating { runs, may_have_executed };
         effects.push(Effect::Validate);
     }
 
     /// Handles the result of validating a serializable transaction's reads: starts the prewrites, or fails.
     fn step_validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::Validating { runs, may_have_executed } = &mut self.phase else { return };
+        let CommitPhase::Validating { runs, may_have_executed } = &mut self.phase else { return };
         let result = match event {
             Event::Validated(result) => result,
             Event::Deadline(reason) => Err(Error::Unavailable(reason)),
@@ -417,7 +417,7 @@ impl Committer {
         match result {
             Ok(validated_ts) => {
                 self.reads_validated_ts = Some(validated_ts);
-                self.phase = Phase::Prewriting;
+                self.phase = CommitPhase::Prewriting;
                 // A run is the keys of one request. If there is only one, that request can commit by itself.
                 let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
                 for run in runs {
@@ -447,7 +447,7 @@ impl Committer {
 
                 let id = self.allocate_send_id();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
-                self.phase = Phase::Committing { id, run, commit_ts, attempts: 1, may_have_executed: false };
+                self.phase = CommitPhase::Committing { id, run, commit_ts, attempts: 1, may_have_executed: false };
             }
             Event::Timestamp(Err(error)) => self.fail_or_check_primary(error, effects),
             Event::Deadline(reason) => self.fail_or_check_primary(Error::Unavailable(reason), effects),
@@ -457,7 +457,9 @@ impl Committer {
 
     /// Handles an event while the commit of the primary key, which decides the transaction, is in flight.
     fn step_committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::Committing { id, run, commit_ts, attempts, may_have_executed } = &mut self.phase else { return };
+        let CommitPhase::Committing { id, run, commit_ts, attempts, may_have_executed } = &mut self.phase else {
+            return;
+        };
         let id = *id;
         let commit_ts = *commit_ts;
 
@@ -486,7 +488,7 @@ impl Committer {
             // timestamp, so it is refused too.
             Event::CommitTsTooLow(event_id) if event_id == id => {
                 self.prewritten_ranges.push(run.clone());
-                self.phase = Phase::Timestamp;
+                self.phase = CommitPhase::Timestamp;
                 effects.push(Effect::TakeTimestamp);
             }
             Event::Refused(event_id, error) if event_id == id => {
@@ -521,7 +523,7 @@ impl Committer {
 
     /// Handles an event while the outcome is in doubt, and the primary key's region is asked for it.
     fn step_primary_check(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::CheckingPrimary { cause, commit_ts, attempts } = &mut self.phase else { return };
+        let CommitPhase::CheckingPrimary { cause, commit_ts, attempts } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {
                 assert!(
@@ -596,7 +598,7 @@ impl Committer {
     /// an async commit, these include the keys whose prewrite response has not arrived.
     fn finish_committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         debug_assert!(
-            !matches!(self.phase, Phase::Validating { .. } | Phase::Timestamp),
+            !matches!(self.phase, CommitPhase::Validating { .. } | CommitPhase::Timestamp),
             "the secondaries are committed only after the decision"
         );
 
@@ -631,7 +633,7 @@ impl Committer {
     /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
         debug_assert!(
-            !self.is_one_pc_response_lost || matches!(self.phase, Phase::CheckingPrimary { .. }),
+            !self.is_one_pc_response_lost || matches!(self.phase, CommitPhase::CheckingPrimary { .. }),
             "a 1PC without a response counts as failed only once its primary is rolled back"
         );
 
@@ -645,12 +647,12 @@ impl Committer {
     }
 
     fn start_primary_check(&mut self, cause: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
-        self.phase = Phase::CheckingPrimary { cause, commit_ts, attempts: 1 };
+        self.phase = CommitPhase::CheckingPrimary { cause, commit_ts, attempts: 1 };
         effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }
 
     fn finish(&mut self, outcome: Result<Timestamp, Error>, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Done;
+        self.phase = CommitPhase::Done;
         self.in_flight_requests.clear();
         effects.push(Effect::Finish(outcome));
     }

@@ -104,11 +104,11 @@ impl Txn {
 
     /// Returns the value that the caller has attached to the transaction, if it has this type.
     pub fn attachment<T: Any>(&self) -> Option<&T> {
-        self.inner.caller_data.get()?.downcast_ref()
+        self.inner.attachment.get()?.downcast_ref()
     }
 
     /// Attaches a value to all handles of the transaction. Only the first call has an effect.
     pub fn attach<T: Any + Send + Sync>(&self, value: T) {
-        let _ = self.inner.caller_data.set(Box::new(value));
+        let _ = self.inner.attachment.set(Box::new(value));
     }
 }

@@ -30,7 +30,7 @@ use proto::{
 
 use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
 use super::{
-    COMMIT_MEMORY, Client, Route, StoreReadCounts,
+    COMMIT_MEMORY, Client, LatestReadCounts, Route,
     backoff::{Backoff, LARGE_WRITE_KEYS, attempt_timeout_after, write_timeout},
     locks::{held_locks::LockToVerify, resolver::LockResolveState},
     read::{unexpected_key_error, unexpected_response_error},
@@ -77,7 +77,7 @@ pub(crate) struct CommitParams {
     /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads
     /// have no timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
-    pub(crate) store_read_counts: Arc<StoreReadCounts>,
+    pub(crate) latest_read_counts: Arc<LatestReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
     pub(crate) has_spilled: bool,
@@ -128,6 +128,11 @@ impl SerializableReads {
         };
 
         let mut spans = tracked.begin_commit();
+
+        // The locked rows join the read set only after `begin_commit` has copied the spans to validate. Their locks
+        // keep them unchanged, and they may have been read at a version newer than the snapshot, which validation would
+        // take for a conflict. The conflict tracker still needs them, so that no later writer is reordered before this
+        // read.
         tracked.add_locked_rows(unwritten_locks.iter().map(|lock| &lock.key));
 
         // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
@@ -270,7 +275,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
             in_flight.push(driver.clone().heartbeat_primary_lock(deadline).boxed());
         }
 
-        match next_completed(&mut in_flight).await {
+        match next_completed_request(&mut in_flight).await {
             Some(Some(event)) => step_committer(&mut committer, &mut queue, event),
             Some(None) => heartbeat_armed = false,
             None if queue.is_empty() => {
@@ -283,7 +288,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
 
 /// Waits until one of `requests` completes. Requests to the node's own store that start in the same poll are handed to
 /// the store as one batch.
-async fn next_completed<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
+async fn next_completed_request<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
@@ -354,7 +359,7 @@ impl CommitDriver {
     /// Fetches the commit timestamp from PD after all writes are prewritten. Fails with `Error::Fenced` if it is at or
     /// above `max_commit_ts`.
     async fn fetch_commit_ts(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let commit_ts = self.fetch_commit_ts_and_verify(deadline).await?;
+        let commit_ts = self.fetch_validated_commit_ts(deadline).await?;
         // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
         if self.params.max_commit_ts.as_ref().is_some_and(|bound| commit_ts >= bound.now()) {
             return Err(Error::Fenced);
@@ -364,7 +369,7 @@ impl CommitDriver {
 
     /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
     /// still held. Does not check `max_commit_ts`.
-    async fn fetch_commit_ts_and_verify(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+    async fn fetch_validated_commit_ts(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.params.client;
         let rows = self.params.locks_to_verify.clone();
         if client.has_planted_bug(Planted::CheckLocksBeforeTimestamp) {
@@ -481,7 +486,7 @@ impl CommitDriver {
     }
 
     /// Returns the end of the lock leases on the clock of `store`.
-    fn lock_lease_end_on(&self, store: proto::StoreId) -> Option<proto::wire::StoreTime> {
+    fn lease_end_in_store_time(&self, store: proto::StoreId) -> Option<proto::wire::StoreTime> {
         let end = self.params.lock_lease_end?;
         self.params.client.inner.store_reports.clock_readings.lock().min_store_time_at(store, end)
     }
@@ -542,9 +547,9 @@ impl CommitDriver {
             snapshot_ts: self.params.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
             needs_lock_lease: self.params.lock_lease_end.is_some(),
-            lock_lease_end: self.lock_lease_end_on(route.store),
+            lock_lease_end: self.lease_end_in_store_time(route.store),
             leader_takes_floor: self.params.leader_fetches_min_commit_ts,
-            newest_reads: self.params.store_read_counts.get(&route.store).copied(),
+            newest_reads: self.params.latest_read_counts.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
 
@@ -756,7 +761,7 @@ impl CommitDriver {
 
         let commits = parts.into_iter().map(|part| self.commit_secondary_range(part, commit_ts, deadline));
         let mut commits = stream::iter(commits).buffer_unordered(self.max_parallelism());
-        while let Some(result) = next_completed(&mut commits).await {
+        while let Some(result) = next_completed_request(&mut commits).await {
             result?;
         }
         Ok(())

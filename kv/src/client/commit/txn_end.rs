@@ -17,7 +17,7 @@ use crate::{
         locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
         serializable::tracked_reads::TrackedReads,
         speculation::single_row::SpeculativeRead,
-        txn::Inner,
+        txn::SharedTxnState,
     },
     planted::Planted,
     row_locks::LOCK_LEASE_DURATION,
@@ -27,7 +27,7 @@ use crate::{
 struct CommitInput {
     mutations: Vec<Mutation>,
     locks: HeldRowLocks,
-    lock_verified_keys: BTreeSet<Bytes>,
+    keys_needing_lock_check: BTreeSet<Bytes>,
     tracked_reads: Option<Box<TrackedReads>>,
     spill_state: Option<SpillState>,
     speculative_read: Option<SpeculativeRead>,
@@ -44,7 +44,7 @@ impl Txn {
         let CommitInput {
             mut mutations,
             locks,
-            lock_verified_keys: guarded_keys,
+            keys_needing_lock_check: guarded_keys,
             tracked_reads,
             spill_state,
             speculative_read,
@@ -63,7 +63,7 @@ impl Txn {
             // The follower's version was probably stale, so the row is read at the leader for a while.
             if outcome.is_err() {
                 let client = &self.inner.client.inner;
-                client.hot_rows.insert(&read.key, client.clock.now());
+                client.contended_rows.insert(&read.key, client.clock.now());
             }
             return outcome;
         }
@@ -103,7 +103,7 @@ impl Txn {
         // the row's earlier owners, which may have left no version there.
         let has_strong_locks = unwritten_locks
             .iter()
-            .any(|lock| lock_guard.locks.commit_ts_if_held_in(&lock.key, RowLockMode::Share).is_some());
+            .any(|lock| lock_guard.locks.commit_ts_if_locked_at_least(&lock.key, RowLockMode::Share).is_some());
         let options = if has_strong_locks { CommitOptions { floor: CommitTsFloor::Pd, ..options } } else { options };
 
         // Set before the commit, so that the locks also stay if this future is dropped while a prewrite is in flight.
@@ -133,7 +133,7 @@ impl Txn {
         Ok(CommitInput {
             mutations: state.buffer.take_mutations(),
             locks: std::mem::take(&mut state.locks),
-            lock_verified_keys: std::mem::take(&mut state.lock_verified_keys),
+            keys_needing_lock_check: std::mem::take(&mut state.keys_needing_lock_check),
             tracked_reads: state.tracked_reads.take(),
             spill_state: state.spill_state.take(),
             speculative_read: state.speculative_read.clone(),
@@ -202,10 +202,10 @@ impl Txn {
             // The request to PD and the renewal of the leases share one round trip.
             let fetch_floor = async {
                 if !needs_pd {
-                    return Ok((self.inner.store_read_counts.clone(), start_snapshot));
+                    return Ok((self.inner.latest_read_counts.clone(), start_snapshot));
                 }
                 // The read counts must be older than the timestamp (`newest.rs`).
-                let known_read_counts = client.store_read_counts();
+                let known_read_counts = client.latest_read_counts();
                 Ok((known_read_counts, client.timestamp().await?))
             };
             let renew_leases = async {
@@ -226,7 +226,7 @@ impl Txn {
             let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
 
             let job = self.commit_params(mutations, unwritten_locks, reads, floor, options);
-            Box::pin(commit::run(CommitParams { lock_lease_end, store_read_counts: known_read_counts, ..job })).await
+            Box::pin(commit::run(CommitParams { lock_lease_end, latest_read_counts: known_read_counts, ..job })).await
         })
     }
 
@@ -266,7 +266,7 @@ impl Txn {
             lock_lease_end: None,
             leader_fetches_min_commit_ts: false,
             reads,
-            store_read_counts: self.inner.store_read_counts.clone(),
+            latest_read_counts: self.inner.latest_read_counts.clone(),
             has_spilled: false,
         }
     }
@@ -311,7 +311,7 @@ impl<'a> RowLockGuard<'a> {
     /// Releases the locks, and waits until the stores have done so. A following NOWAIT or SKIP LOCKED then finds the
     /// rows free.
     async fn release(&mut self) {
-        let released = self.locks.take_requested_since(0);
+        let released = self.locks.take_locks_requested_since(0);
         let inner = &self.txn.inner;
         Box::pin(inner.client.release_and_downgrade_locks(inner.start_ts, released, DowngradeRequest::default())).await;
     }
@@ -347,14 +347,14 @@ impl<'a> RowLockGuard<'a> {
 
 impl Drop for RowLockGuard<'_> {
     fn drop(&mut self) {
-        let Inner { client, start_ts, .. } = &*self.txn.inner;
+        let SharedTxnState { client, start_ts, .. } = &*self.txn.inner;
         client.stop_lock_heartbeat(*start_ts);
         if self.may_still_commit {
             // The locks must outlast their leases, so they are left to expire.
             return;
         }
         if let Some(release) =
-            client.start_lock_release(*start_ts, self.locks.take_requested_since(0), DowngradeRequest::default())
+            client.start_lock_release(*start_ts, self.locks.take_locks_requested_since(0), DowngradeRequest::default())
         {
             self.txn.inner.state.lock().background_lock_release = Some(release);
         }

@@ -16,7 +16,7 @@ pub(crate) struct HeldRowLocks {
     locks_by_key: HashMap<Bytes, HeldRowLock>,
     /// The keys of `locks_by_key`, by the sequence number of their first request.
     keys_by_request_index: BTreeMap<usize, Bytes>,
-    requested_count: usize,
+    lock_request_count: usize,
     /// The lock upgrades that a rollback to a savepoint may have to undo. Maps a row and its previous lock mode to the
     /// sequence number of the last request that upgraded it.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
@@ -84,13 +84,13 @@ impl HeldRowLocks {
                     row.lease_start = None;
                     // A request for a stronger mode is an upgrade, which a rollback to a savepoint may have to undo.
                     if row.commit_ts_at_lock.is_some() && mode > row.mode {
-                        self.upgrades.insert((key.clone(), row.mode), self.requested_count);
-                        self.requested_count += 1;
+                        self.upgrades.insert((key.clone(), row.mode), self.lock_request_count);
+                        self.lock_request_count += 1;
                     }
                 }
                 None => {
-                    let request_index = self.requested_count;
-                    self.requested_count += 1;
+                    let request_index = self.lock_request_count;
+                    self.lock_request_count += 1;
                     let row = HeldRowLock {
                         mode,
                         commit_ts_at_lock: None,
@@ -151,7 +151,7 @@ impl HeldRowLocks {
     }
 
     /// Records that a request about `key` may still reach its store at any time.
-    pub(crate) fn forbid_lease(&mut self, key: &[u8]) {
+    pub(crate) fn mark_row_unleasable(&mut self, key: &[u8]) {
         self.unleasable_rows_filter |= bloom_filter_bit(key);
     }
 
@@ -178,7 +178,7 @@ impl HeldRowLocks {
 
     /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`
     /// or a stronger one.
-    pub(crate) fn commit_ts_if_held_in(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
+    pub(crate) fn commit_ts_if_locked_at_least(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
         self.locks_by_key.get(key).filter(|row| row.mode >= mode)?.commit_ts_at_lock
     }
 
@@ -202,15 +202,15 @@ impl HeldRowLocks {
         self.locks_by_key.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_requested_since`] to get the locks
-    /// requested after this point.
+    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_locks_requested_since`] to get the
+    /// locks requested after this point.
     pub(crate) fn request_count(&self) -> usize {
-        self.requested_count
+        self.lock_request_count
     }
 
     /// Removes the row locks that were requested since `place`, an earlier result of `request_count`. Returns their
     /// keys grouped by store, where the caller must release them.
-    pub(crate) fn take_requested_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
+    pub(crate) fn take_locks_requested_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.keys_by_request_index.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_keys(&keys)
     }
@@ -234,7 +234,7 @@ impl HeldRowLocks {
             DowngradeRequest { sequence_number: self.downgrade_count, keys_by_store_and_mode: BTreeMap::new() };
         for (key, mode) in rows {
             // The downgrade may reach the store late, so the commit must check this lock instead of trusting its lease.
-            self.forbid_lease(&key);
+            self.mark_row_unleasable(&key);
             let Some(row) = self.locks_by_key.get_mut(&key) else { continue };
             row.mode = row.mode.min(mode);
             downgrade.keys_by_store_and_mode.entry((row.store, row.mode)).or_default().push(key);
@@ -249,7 +249,7 @@ impl HeldRowLocks {
 
     /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `request_count`.
     /// Returns the removed keys, grouped by store.
-    pub(crate) fn take_keys_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
+    pub(crate) fn take_keys_requested_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let is_later = |key: &&Bytes| self.locks_by_key.get(*key).is_some_and(|row| row.request_index >= place);
         let keys: Vec<Bytes> = keys.iter().filter(is_later).cloned().collect();
         self.take_keys(&keys)
@@ -262,7 +262,7 @@ impl HeldRowLocks {
             if let Some(store) = self.remove(key) {
                 // The release may reach the store late, and end a new lock on the row. So no lease of it can be
                 // trusted.
-                self.forbid_lease(key);
+                self.mark_row_unleasable(key);
                 keys_by_store.entry(store).or_default().push(key.clone());
             }
         }
@@ -310,7 +310,7 @@ impl HeldRowLocks {
     /// requested. `first` is the first of those rows. `owner` goes into the key to make it unique.
     pub(crate) fn request_pack_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor =
-            Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.requested_count.to_be_bytes()].concat());
+            Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.lock_request_count.to_be_bytes()].concat());
         if let Some(&HeldRowLock { mode, store, .. }) = self.locks_by_key.get(first) {
             self.record_request(std::slice::from_ref(&anchor), mode, store);
         }
@@ -404,12 +404,15 @@ mod tests {
         held_rows.record_request(&[key("a"), key("c")], RowLockMode::Update, STORE);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
 
-        assert_eq!(held_rows.take_requested_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
+        assert_eq!(held_rows.take_locks_requested_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
         assert_eq!(
-            (held_rows.commit_ts_if_held_in(&key("a"), RowLockMode::Update), held_rows.commit_ts_at_lock(&key("b"))),
+            (
+                held_rows.commit_ts_if_locked_at_least(&key("a"), RowLockMode::Update),
+                held_rows.commit_ts_at_lock(&key("b"))
+            ),
             (Some(Timestamp(5)), None)
         );
-        assert_eq!(held_rows.take_requested_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
+        assert_eq!(held_rows.take_locks_requested_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
         assert!(held_rows.is_empty());
     }
 
@@ -418,7 +421,7 @@ mod tests {
         let mut held_rows = HeldRowLocks::default();
         held_rows.record_request(&[key("a"), key("b")], RowLockMode::Share, STORE);
         held_rows.retain(&[held_rows.lock_to_verify(&key("b"))]);
-        assert_eq!(held_rows.take_requested_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
+        assert_eq!(held_rows.take_locks_requested_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
     }
 
     #[test]

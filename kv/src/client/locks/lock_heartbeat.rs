@@ -23,13 +23,13 @@ const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;
 /// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
 #[derive(Default)]
 pub(crate) struct LockHeartbeat {
-    txns_by_start_ts: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,
+    txns_by_start_ts: Mutex<BTreeMap<Timestamp, Weak<txn::SharedTxnState>>>,
     is_task_running: AtomicBool,
 }
 
 impl Client {
     /// Starts to send keep-alives for a transaction's row locks.
-    pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
+    pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<txn::SharedTxnState>) {
         let lock_heartbeat = &self.inner.lock_heartbeat;
         lock_heartbeat.txns_by_start_ts.lock().insert(start_ts, txn);
         if lock_heartbeat.is_task_running.swap(true, Ordering::SeqCst) {
@@ -87,7 +87,7 @@ impl Client {
                     transactions: owners.to_vec(),
                     ..RowLocksRequest::default()
                 };
-                self.send_in_background(store, request);
+                self.spawn_row_locks_request(store, request);
             }
         }
         true

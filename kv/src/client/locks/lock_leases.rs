@@ -76,7 +76,8 @@ impl Client {
 
         // The leases count from before the requests, so they end here no later than at the stores.
         let start = self.inner.clock.now();
-        let pings = join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_and_wait(store, ping.clone()))));
+        let pings =
+            join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_row_locks_request(store, ping.clone()))));
         let (lock_check, _) = join(self.verify_row_locks(start_ts, locks.to_vec(), self.deadline()), pings).await;
         lock_check.map(|()| start)
     }
@@ -86,6 +87,6 @@ impl Client {
     pub async fn hand_over_lock_leases(&self, leader: StoreId, handover: LockLeaseHandover) {
         let request =
             RowLocksRequest { action: RowLocksAction::Keep as i32, handover: Some(handover), ..Default::default() };
-        self.send_and_wait(leader, request).await;
+        self.send_row_locks_request(leader, request).await;
     }
 }

@@ -122,7 +122,7 @@ pub enum RowStatus {
 impl Txn {
     /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
-        let Ok(released) = self.state().map(|mut state| state.locks.take_keys_since(keys, 0)) else { return };
+        let Ok(released) = self.state().map(|mut state| state.locks.take_keys_requested_since(keys, 0)) else { return };
         self.client().release_rows_and_wait(self.start_ts(), released).await;
     }
 
@@ -165,14 +165,14 @@ impl Txn {
     /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
     /// in `mode` or a stronger one.
     pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
-        self.state().ok()?.locks.commit_ts_if_held_in(key, mode)
+        self.state().ok()?.locks.commit_ts_if_locked_at_least(key, mode)
     }
 
     /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one, or has deferred it.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
         self.state().is_ok_and(|state| {
             let mut deferred_locks = state.speculation_log.iter().flat_map(|log| &log.deferred_locks);
-            state.locks.commit_ts_if_held_in(key, mode).is_some()
+            state.locks.commit_ts_if_locked_at_least(key, mode).is_some()
                 || deferred_locks.any(|lock| lock.key == *key && lock.mode >= mode)
         })
     }
@@ -232,7 +232,7 @@ impl Txn {
             let snapshot = self.read_ts_taken().filter(|_| !lock.absent);
             let mut rows = Vec::new();
             for keys in keys.chunks(KEYS_PER_SPILL_CHECK) {
-                rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
+                rows.append(&mut self.lock_and_read_rows(keys, lock, snapshot).await?);
                 self.spill_or_pack_row_locks().await?;
             }
             Ok(rows)
@@ -320,7 +320,7 @@ impl Txn {
     ) -> BoxFuture<'a, Result<(Bytes, LockedRow), Error>> {
         Box::pin(async move {
             while let RowStatus::Moved { key: new_key, at: moved_at } = row.fate {
-                let mut rows = self.lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(moved_at)).await?;
+                let mut rows = self.lock_and_read_rows(std::slice::from_ref(&new_key), lock, Some(moved_at)).await?;
                 row = rows.pop().unwrap_or_default();
                 key = new_key;
             }
@@ -335,7 +335,7 @@ impl Txn {
 
     /// Locks `keys`, and returns their rows with the transaction's own writes applied. A row's fate is reported since
     /// `snapshot`.
-    async fn lock_with_snapshot(
+    async fn lock_and_read_rows(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -347,7 +347,7 @@ impl Txn {
             let state = self.state()?;
             for key in keys {
                 let write = state.newest_write(key);
-                let version = write.as_ref().and_then(|_| state.locks.commit_ts_if_held_in(key, lock.mode));
+                let version = write.as_ref().and_then(|_| state.locks.commit_ts_if_locked_at_least(key, lock.mode));
                 // A row that is written and locked needs no request, unless it has changed since the snapshot.
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
                     requested_keys.push(key.clone());
@@ -446,7 +446,7 @@ impl Txn {
             for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
                 // The lock becomes a buffered write. Until that is stored, the row lock must not be lost, which the
                 // guard verifies.
-                state.lock_verified_keys.insert(key.clone());
+                state.keys_needing_lock_check.insert(key.clone());
                 state.buffer.lock(key.clone())?;
             }
             rest = &rest[rows.len()..];
@@ -507,7 +507,7 @@ impl Txn {
         lock: &RowLock,
         retry: &mut RowLockRetryState,
     ) -> Result<Vec<LockedRow>, Error> {
-        let client = self.read_client();
+        let client = self.round_trip_counting_client();
         let route = client.locate(&keys[0], retry.deadline).await?;
         let keys_in_region = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, retry.max_keys);
         let keys = &keys[..keys_in_region];
@@ -523,7 +523,7 @@ impl Txn {
         if let AttemptOutcome::Lost(_) = attempt {
             let mut state = self.state()?;
             for key in keys {
-                state.locks.forbid_lease(key);
+                state.locks.mark_row_unleasable(key);
             }
         }
         let Some(reply) = client.reply_or_back_off(attempt, &mut retry.backoff, retry.deadline).await? else {
@@ -551,7 +551,7 @@ impl Txn {
             None => Err(unexpected_response_error("row lock")),
             Some(KeyErrorClass::Locked(stored_lock)) => {
                 let may_pass = stored_lock.spilled && lock.mode == RowLockMode::KeyShare;
-                if may_pass && Box::pin(self.note_running_txn(&stored_lock, retry)).await? {
+                if may_pass && Box::pin(self.push_and_bypass_lock_owner(&stored_lock, retry)).await? {
                     return Ok(Vec::new());
                 }
 
@@ -568,13 +568,19 @@ impl Txn {
 
     /// Adds the owner of a spilled lock to the running transactions of `retry`, and makes it commit above this
     /// transaction's snapshot. Returns `false` if it is among them already, or has ended.
-    async fn note_running_txn(&self, lock: &wire::LockRecord, retry: &mut RowLockRetryState) -> Result<bool, Error> {
+    async fn push_and_bypass_lock_owner(
+        &self,
+        lock: &wire::LockRecord,
+        retry: &mut RowLockRetryState,
+    ) -> Result<bool, Error> {
         if retry.running_txns.contains(&lock.start_ts) {
             return Ok(false);
         }
 
         let snapshot = self.read_ts_taken().unwrap_or(self.start_ts());
-        if self.read_client().lock_owner_status(lock, Some(snapshot), retry.deadline).await? != TxnOutcome::Above {
+        if self.round_trip_counting_client().lock_owner_status(lock, Some(snapshot), retry.deadline).await?
+            != TxnOutcome::Above
+        {
             return Ok(false);
         }
         retry.running_txns.push(lock.start_ts);
@@ -728,14 +734,14 @@ impl Client {
         rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
     ) {
         for (store, request) in build_release_requests(start_ts, rows) {
-            self.send_in_background(store, request);
+            self.spawn_row_locks_request(store, request);
         }
     }
 
     /// Releases row locks, and waits for the stores.
     pub(crate) async fn release_rows_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
-        join_all(requests.into_iter().map(|(store, request)| self.send_and_wait(store, request))).await;
+        join_all(requests.into_iter().map(|(store, request)| self.send_row_locks_request(store, request))).await;
     }
 
     /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
@@ -779,7 +785,7 @@ impl Client {
         let client = self.clone();
         let (sender, receiver) = oneshot::channel();
         let task = async move {
-            join_all(requests.into_iter().map(|(store, request)| client.send_and_wait(store, request))).await;
+            join_all(requests.into_iter().map(|(store, request)| client.send_row_locks_request(store, request))).await;
             let _ = sender.send(());
         };
         self.inner.spawner.spawn(task.boxed());
@@ -787,12 +793,12 @@ impl Client {
     }
 
     /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
-    pub(crate) fn send_in_background(&self, store: StoreId, request: RowLocksRequest) {
+    pub(crate) fn spawn_row_locks_request(&self, store: StoreId, request: RowLocksRequest) {
         let client = self.clone();
-        self.inner.spawner.spawn(async move { client.send_and_wait(store, request).await }.boxed());
+        self.inner.spawner.spawn(async move { client.send_row_locks_request(store, request).await }.boxed());
     }
 
-    pub(super) async fn send_and_wait(&self, store: StoreId, request: RowLocksRequest) {
+    pub(super) async fn send_row_locks_request(&self, store: StoreId, request: RowLocksRequest) {
         let header = RequestHeader { deadline_ms: 1_000, ..RequestHeader::default() };
         let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
         match self.inner.rpc.call(store, request).await {

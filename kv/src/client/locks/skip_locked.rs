@@ -77,7 +77,7 @@ impl Txn {
         limit: usize,
         lock: &RowLock,
     ) -> Result<Option<Vec<LockedRow>>, Error> {
-        let client = self.read_client();
+        let client = self.round_trip_counting_client();
         let timeout = Backoff::ROUTING.attempt_timeout();
 
         self.start_lock_heartbeat();

@@ -39,7 +39,7 @@ use crate::{
         Client, Route, Txn,
         backoff::FIRST_ATTEMPT_TIMEOUT,
         route::{AttemptOutcome, Deadline},
-        txn::State,
+        txn::MutableTxnState,
     },
     planted::Planted,
     service::MAX_BARRIER_REGIONS,
@@ -49,7 +49,7 @@ use crate::{
 const MAX_REGIONS_PER_RANGE: usize = 16;
 /// The number of a region's reads that may go to the leader despite a barrier, before the next barrier is sent. The
 /// writes that were in flight have ended by then.
-const LEADER_READS_PER_BARRIER: u32 = 4;
+const LEADER_READS_BETWEEN_BARRIERS: u32 = 4;
 /// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
 const MAX_REMEMBERED_REGIONS: usize = 1024;
 
@@ -62,7 +62,7 @@ type SnapshotRegionKey = (Timestamp, RegionId, Epoch);
 struct RegionBarrier {
     leader_response: Option<SharedBarrierResponse>,
     /// How many more reads may go to the leader before a barrier is sent.
-    leader_reads_left: u32,
+    leader_reads_until_barrier: u32,
 }
 
 /// The read indexes that one statement has obtained. Clones share them.
@@ -87,7 +87,7 @@ fn usable_read_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn
 }
 
 /// Returns whether `request` may read `key`.
-fn may_read_key(request: &Body, key: &Bytes) -> bool {
+fn request_may_read_key(request: &Body, key: &Bytes) -> bool {
     match request {
         Body::Get(get) => get.keys.contains(key),
         Body::ScanSpans(scan) => {
@@ -121,7 +121,7 @@ impl Txn {
 
     /// Returns the barrier if reads may use it. A follower may lack the transaction's spilled writes and bulk-loaded
     /// keys, because both can be stored after the read index.
-    pub(in crate::client) fn usable_barrier(&self, state: &State) -> Option<&ReadBarrier> {
+    pub(in crate::client) fn usable_barrier(&self, state: &MutableTxnState) -> Option<&ReadBarrier> {
         let has_bulk_loaded = state.has_bulk_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
         let is_current = self.inner.read_source == ReadSource::Leader && self.substitute_snapshot.is_none();
         self.read_barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
@@ -150,8 +150,8 @@ impl ReadBarrier {
         request: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let answer = self.response_for(client, ts, route)?.await;
-        if let Some(index) = usable_read_index(&answer, route, |key| may_read_key(&request, key))
+        let answer = self.barrier_response_for(client, ts, route)?.await;
+        if let Some(index) = usable_read_index(&answer, route, |key| request_may_read_key(&request, key))
             && let Some(reply) = client.read_follower_at_index(route, index, request, Vec::new(), deadline).await
         {
             return Some(reply);
@@ -159,22 +159,23 @@ impl ReadBarrier {
 
         // This read goes to the leader, which brings the next barrier closer.
         if let Some(entry) = self.region_barriers.lock().get_mut(&snapshot_region_key(ts, route)) {
-            entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
+            entry.leader_reads_until_barrier = entry.leader_reads_until_barrier.saturating_sub(1);
         }
         None
     }
 
     /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
-    fn response_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
+    fn barrier_response_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
         let key = snapshot_region_key(ts, route);
         let mut entries = self.region_barriers.lock();
         let routes = match entries.get(&key) {
-            Some(entry) if entry.leader_reads_left > 0 => return entry.leader_response.clone(),
+            Some(entry) if entry.leader_reads_until_barrier > 0 => return entry.leader_response.clone(),
             // The region's second read, or a renewal: a barrier for this region alone.
             Some(_) => vec![route.clone()],
             // The region's first read: a barrier for all announced regions that have none yet.
             None => {
-                let mut routes = client.barrier_routes(self.expected_read_ranges.as_deref().unwrap_or_default());
+                let mut routes =
+                    client.locally_followed_routes(self.expected_read_ranges.as_deref().unwrap_or_default());
                 routes.retain(|route| {
                     entries.get(&snapshot_region_key(ts, route)).is_none_or(|entry| entry.leader_response.is_none())
                 });
@@ -202,8 +203,10 @@ impl ReadBarrier {
             }
 
             let answer = answer.shared();
-            let entry =
-                || RegionBarrier { leader_response: Some(answer.clone()), leader_reads_left: LEADER_READS_PER_BARRIER };
+            let entry = || RegionBarrier {
+                leader_response: Some(answer.clone()),
+                leader_reads_until_barrier: LEADER_READS_BETWEEN_BARRIERS,
+            };
             entries.extend(keys.into_iter().map(|key| (key, entry())));
         }
 
@@ -258,7 +261,7 @@ impl Client {
     }
 
     /// Returns the cached regions of `ranges` that this node follows; none unless at least two ranges have one.
-    fn barrier_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
+    fn locally_followed_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
         let regions = self.inner.region_map.read();
         let mut routes = Vec::new();
         let mut remote_ranges = 0;

@@ -10,7 +10,7 @@ use raftstore::Target;
 
 use crate::{
     CachedRead,
-    client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::State},
+    client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::MutableTxnState},
 };
 
 impl Txn {
@@ -51,7 +51,7 @@ impl Txn {
         &self,
         key: &[u8],
         is_read: impl Fn(&Bytes) -> bool,
-    ) -> Option<(CachedRead, MutexGuard<'_, State>)> {
+    ) -> Option<(CachedRead, MutexGuard<'_, MutableTxnState>)> {
         let client = &self.inner.client;
         let ts = self.read_ts_taken().filter(|_| self.round_trips.is_none() && !self.is_speculating())?;
         let route = client.inner.region_map.read().locate(key)?;

@@ -37,10 +37,10 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE_DURATION.as_
 const MAX_LEASE_SCOPES: usize = 4096;
 
 /// The keys that a lease covers: a region, its epoch, and a table.
-type LeaseScope = (RegionId, Epoch, u32);
+type ReadLeaseScope = (RegionId, Epoch, u32);
 
 #[derive(Default)]
-struct LeaseState {
+struct ReadLeaseState {
     /// When the demand will have drained.
     demand_drained_at: Instant,
     next_request_at: Instant,
@@ -48,7 +48,7 @@ struct LeaseState {
     lease: Option<(Instant, LogIndex)>,
 }
 
-impl LeaseState {
+impl ReadLeaseState {
     fn count_read(&mut self, start: Instant, now: Instant) {
         if now.since(start) < LEASE_DEMAND_PER_READ {
             self.demand_drained_at =
@@ -68,10 +68,10 @@ impl LeaseState {
 
 /// A gateway's read leases, and its demand for them.
 #[derive(Default)]
-pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<LeaseScope, LeaseState>>);
+pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<ReadLeaseScope, ReadLeaseState>>);
 
 impl ReadLeases {
-    fn update<T>(&self, scope: LeaseScope, change: impl FnOnce(&mut LeaseState) -> T) -> T {
+    fn update<T>(&self, scope: ReadLeaseScope, change: impl FnOnce(&mut ReadLeaseState) -> T) -> T {
         let mut entries = self.0.lock();
         if entries.len() >= MAX_LEASE_SCOPES {
             entries.clear();
@@ -124,7 +124,7 @@ impl Client {
     }
 
     /// Returns `None` unless `key` belongs to a user table, and this node follows its region.
-    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<LeaseScope> {
+    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<ReadLeaseScope> {
         self.local_follower_store(route)?;
         Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
     }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn only_frequent_and_fast_reads_ask_for_leases() {
         let requests_in_a_second = |interval_ms: usize, latency_ms: u64| {
-            let mut entry = LeaseState::default();
+            let mut entry = ReadLeaseState::default();
             let mut requests = 0;
             for start in (0..1000).step_by(interval_ms).map(|ms| Instant(Duration::from_millis(ms))) {
                 requests += u32::from(entry.claim_lease_request(start));

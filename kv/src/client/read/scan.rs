@@ -16,7 +16,7 @@ use super::{
 use crate::{
     Error, ScanChunk,
     client::{
-        Client, Txn, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockResolveState,
+        Client, Txn, buffer::BufferLookup, commit::spill::VisibleSpilledWrites, locks::resolver::LockResolveState,
         speculation::speculation_failed_error, txn,
     },
     error::KeyErrorClass,
@@ -67,8 +67,8 @@ pub struct Scan {
     options: ScanOptions,
     own_writes: Vec<(Bytes, BufferLookup)>,
     /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
-    serializable_txn: Option<Arc<txn::Inner>>,
-    spill_view: SpillReadView,
+    serializable_txn: Option<Arc<txn::SharedTxnState>>,
+    spill_view: VisibleSpilledWrites,
     remaining_range: Option<KeyRange>,
     remaining_rows: Option<u64>,
     changed_after: Timestamp,
@@ -94,8 +94,8 @@ impl Scan {
         (snapshot, source): (LazyReadTs, ReadSource),
         options: ScanOptions,
         own_writes: Vec<(Bytes, BufferLookup)>,
-        serializable_txn: Option<Arc<txn::Inner>>,
-        spill_view: SpillReadView,
+        serializable_txn: Option<Arc<txn::SharedTxnState>>,
+        spill_view: VisibleSpilledWrites,
     ) -> Self {
         let remaining_range = (!options.range.is_empty()).then(|| options.range.clone());
         let remaining_rows = (options.limit > 0).then_some(options.limit);

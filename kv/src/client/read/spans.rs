@@ -21,7 +21,7 @@ use crate::{
     Error, PackedRows,
     client::{
         Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState,
-        locks::resolver::LockResolveState, route::Deadline, txn::State,
+        locks::resolver::LockResolveState, route::Deadline, txn::MutableTxnState,
     },
     error::KeyErrorClass,
     packed,
@@ -88,10 +88,11 @@ impl Txn {
         read_options.own_spilled_writes = (!self.is_historical())
             .then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.visible_write_generation() });
 
-        let finished_batches = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batch_count);
+        let finished_batches =
+            |state: &MutableTxnState| state.spill_state.as_ref().map_or(0, SpillState::finished_batch_count);
         loop {
             let batches_before = finished_batches(&self.inner.state.lock());
-            let mut pages = self.read_client().read_spans(spans, options, read_options).await?;
+            let mut pages = self.round_trip_counting_client().read_spans(spans, options, read_options).await?;
 
             let mut state = self.inner.state.lock();
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
@@ -132,7 +133,7 @@ impl Txn {
     /// adds the covered range to the read set, for validation at commit.
     pub(in crate::client) fn merge_and_track_page(
         &self,
-        state: &mut State,
+        state: &mut MutableTxnState,
         span: &KeyRange,
         options: SpanOptions,
         page: &mut SpanPage,

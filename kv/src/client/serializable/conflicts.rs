@@ -36,7 +36,7 @@ pub(in crate::client) fn max_commit_ts(issued: Timestamp) -> Timestamp {
 
 /// The phase of an open serializable transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::client) enum Phase {
+pub(in crate::client) enum OpenTxnPhase {
     /// The transaction has not started to commit. If it stays read-only, it is serialized at its snapshot.
     #[default]
     Reading,
@@ -52,7 +52,7 @@ pub(in crate::client) enum Phase {
 pub(in crate::client) struct ReadSet {
     pub snapshot: Timestamp,
     pub spans: ReadSpans,
-    pub phase: Phase,
+    pub phase: OpenTxnPhase,
 }
 
 /// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `commit_ts`, but comes
@@ -72,17 +72,17 @@ impl ReorderNotice {
 
     fn conflicts_with(&self, reads: &ReadSet) -> bool {
         match reads.phase {
-            Phase::Reading => {
+            OpenTxnPhase::Reading => {
                 self.is_hidden_from(reads.snapshot) && self.written_spans.overlaps_any(reads.spans.iter())
             }
-            Phase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
-            Phase::Committing => self.written_spans.overlaps_any(reads.spans.iter()),
+            OpenTxnPhase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
+            OpenTxnPhase::Committing => self.written_spans.overlaps_any(reads.spans.iter()),
         }
     }
 }
 
 #[derive(Default)]
-struct State {
+struct ConflictTrackerState {
     /// The reads of open transactions, by start timestamp.
     open_txn_reads: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
     /// The reads of committed transactions, by position in the serial order and start timestamp.
@@ -109,12 +109,12 @@ struct State {
     max_evicted_notice_ts: Timestamp,
 }
 
-impl State {
+impl ConflictTrackerState {
     fn has_all_reads_since(&self, position: Timestamp) -> bool {
         !self.has_lost_reads_in_restart && position > self.max_forgotten_read_ts
     }
 
-    fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
+    fn reorder_notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
         self.reorder_notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
@@ -136,7 +136,7 @@ impl State {
     }
 
     /// Returns whether a transaction other than `writer` has read keys of `notice`, and may have to see its writes.
-    fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
+    fn has_conflicting_reader(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
         let mut committed = self.committed_reads.range((notice.first_missed_change_ts, Timestamp::ZERO)..);
         self.open_txn_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
             || self.untimestamped_reads.iter().flatten().any(|spans| notice.written_spans.overlaps_any(spans.iter()))
@@ -168,7 +168,7 @@ impl State {
 /// node. A reordered transaction comes earlier in the serial order than its commit timestamp (`reorder.rs`).
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
-    state: Mutex<State>,
+    state: Mutex<ConflictTrackerState>,
     /// The highest commit timestamp that a reordered transaction has announced (`ReorderNotice`). A read at or above it
     /// misses no such transaction's writes, and so need not lock `state` to check.
     max_notice_commit_ts: AtomicU64,
@@ -205,7 +205,7 @@ impl ConflictTracker {
         // Raised before the check, so that a read that the check misses waits for the mutex and then sees the notice.
         self.max_notice_commit_ts.fetch_max(commit_ts.0, Ordering::SeqCst);
         let is_accepted = state.has_all_reads_since(notice.first_missed_change_ts)
-            && !state.has_conflict(writer, &notice)
+            && !state.has_conflicting_reader(writer, &notice)
             && state.make_room_for_notice(notice.written_spans.memory_bytes());
 
         if is_accepted {
@@ -227,7 +227,7 @@ impl ConflictTracker {
         let mut state = self.state.lock();
         let mut set = reads.lock();
         set.snapshot = snapshot;
-        set.phase = Phase::Reading;
+        set.phase = OpenTxnPhase::Reading;
         state.open_txn_reads.insert(start_ts, Arc::clone(reads));
         snapshot >= state.max_evicted_notice_ts
     }
@@ -252,7 +252,7 @@ impl ConflictTracker {
         let hides = |notice: &ReorderNotice| {
             notice.is_hidden_from(snapshot) && notice.written_spans.overlaps(&range.start, &range.end)
         };
-        self.has_reorder_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
+        self.has_reorder_notice_above(snapshot) && self.state.lock().reorder_notices_above(snapshot).any(hides)
     }
 
     /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
@@ -264,7 +264,7 @@ impl ConflictTracker {
 
         let state = self.state.lock();
         snapshot < state.max_evicted_notice_ts
-            || state.notices_above(snapshot).any(|notice| notice.written_spans.overlaps_any(spans.iter()))
+            || state.reorder_notices_above(snapshot).any(|notice| notice.written_spans.overlaps_any(spans.iter()))
     }
 
     /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a

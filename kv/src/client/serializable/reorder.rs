@@ -83,7 +83,7 @@ impl Client {
             commit_ts: validation.commit_ts.0,
             writes: writes.take().iter().map(Into::into).collect(),
         };
-        if self.inner.conflict_tracker.has_all_reads_since(first_change)
+        if self.inner.serializable_conflicts.has_all_reads_since(first_change)
             && self.broadcast_reorder_notice(members, notice).await
         {
             Ok(())
@@ -97,8 +97,8 @@ impl Client {
     async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
-        if !self.inner.conflict_tracker.knows_removed_stores(removed.len()) {
-            self.inner.conflict_tracker.note_removed_stores(removed.len(), self.timestamp().await?);
+        if !self.inner.serializable_conflicts.knows_removed_stores(removed.len()) {
+            self.inner.serializable_conflicts.note_removed_stores(removed.len(), self.timestamp().await?);
         }
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
@@ -114,7 +114,7 @@ impl Client {
         if answers.len() < member_count {
             // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
             // same node.
-            self.inner.conflict_tracker.mark_reads_unknown(commit_ts);
+            self.inner.serializable_conflicts.mark_reads_unknown(commit_ts);
         }
 
         let accepts =

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp};
 
 use super::{
-    conflicts::{Phase, ReadSet, max_commit_ts},
+    conflicts::{OpenTxnPhase, ReadSet, max_commit_ts},
     read_set::{ReadSpans, prefix_range},
 };
 use crate::{
@@ -56,7 +56,7 @@ impl TrackedReads {
     /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the conflict tracker has
     /// already evicted writes that are concurrent with `snapshot`. The caller must then take a newer one.
     pub(in crate::client) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
-        self.client.inner.conflict_tracker.register_txn(self.start_ts, &self.read_set, snapshot)
+        self.client.inner.serializable_conflicts.register_txn(self.start_ts, &self.read_set, snapshot)
     }
 
     /// Adds a read of `range` at `read_ts` to the read set. `read_ts` is `None` for a new snapshot whose timestamp is
@@ -77,7 +77,7 @@ impl TrackedReads {
         // other.
         set.spans.add(range);
         drop(set);
-        if self.client.inner.conflict_tracker.misses_reordered_write(snapshot, range)
+        if self.client.inner.serializable_conflicts.misses_reordered_write(snapshot, range)
             && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
             return Err(Error::ReadConflict { key: range.start.clone() });
@@ -114,14 +114,14 @@ impl TrackedReads {
         let mut set = self.read_set.lock();
         let spans = set.spans.clone();
         let snapshot = set.snapshot;
-        set.phase = Phase::Committing;
+        set.phase = OpenTxnPhase::Committing;
         set.spans.add_all(&self.constraint_reads);
         set.spans.add_all(&self.spilled_write_spans);
         drop(set);
 
         // A transaction that may have missed the writes of a reordered one must not itself move earlier in the serial
         // order.
-        self.may_reorder &= !self.client.inner.conflict_tracker.may_miss_reordered_writes(snapshot, &spans);
+        self.may_reorder &= !self.client.inner.serializable_conflicts.may_miss_reordered_writes(snapshot, &spans);
         spans
     }
 
@@ -130,7 +130,7 @@ impl TrackedReads {
     pub(in crate::client) fn unregister(&self, position: Option<Timestamp>) {
         let position = position.filter(|_| !self.client.has_planted_bug(Planted::ForgetCommittedReads));
         let committed = position.map(|position| (position, self.read_set.lock().spans.to_span_list()));
-        self.client.inner.conflict_tracker.unregister_txn(self.start_ts, committed);
+        self.client.inner.serializable_conflicts.unregister_txn(self.start_ts, committed);
     }
 }
 
@@ -141,8 +141,8 @@ impl Drop for TrackedReads {
         if Arc::strong_count(&self.read_set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.read_set.lock();
             // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
-            let position = if phase == Phase::Committing {
-                let last_timestamp = self.client.inner.recent_ts.lock().0;
+            let position = if phase == OpenTxnPhase::Committing {
+                let last_timestamp = self.client.inner.last_pd_timestamp.lock().0;
                 max_commit_ts(last_timestamp)
             } else {
                 snapshot
@@ -176,8 +176,8 @@ impl Txn {
     pub fn make_snapshot_safe(&self) -> bool {
         let state = self.inner.state.lock();
         let Some(reads) = &state.tracked_reads else { return true };
-        reads.read_set.lock().phase = Phase::SafeSnapshot;
-        !self.client().inner.conflict_tracker.misses_reordered_write(self.first_snapshot(), &KeyRange::default())
+        reads.read_set.lock().phase = OpenTxnPhase::SafeSnapshot;
+        !self.client().inner.serializable_conflicts.misses_reordered_write(self.first_snapshot(), &KeyRange::default())
     }
 }
 
@@ -185,16 +185,16 @@ impl Client {
     /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
     /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
-        if !self.inner.conflict_tracker.add_untimestamped_read(key) {
+        if !self.inner.serializable_conflicts.add_untimestamped_read(key) {
             return;
         }
 
         let client = self.clone();
         let task = async move {
             // Reads are set aside before PD is asked, so that their timestamp is later than all of them.
-            while client.inner.conflict_tracker.stage_untimestamped_reads() {
+            while client.inner.serializable_conflicts.stage_untimestamped_reads() {
                 if let Ok(position) = client.timestamp().await {
-                    client.inner.conflict_tracker.timestamp_staged_reads(position);
+                    client.inner.serializable_conflicts.timestamp_staged_reads(position);
                 }
                 client.inner.clock.sleep(TIMESTAMP_FETCH_INTERVAL).await;
             }

@@ -87,7 +87,7 @@ impl Client {
             while let Some(span) = rest.take() {
                 let route = self.locate(&span.start, deadline).await?;
                 let Some(piece) = route.region.range.intersect(&span) else { break };
-                rest = remainder_after(&span, &piece);
+                rest = span_after_prefix(&span, &piece);
                 match parts.last_mut() {
                     Some((region, part)) if *region == route.region.id => part.push(piece),
                     _ => parts.push((route.region.id, vec![piece])),
@@ -141,7 +141,7 @@ impl Client {
                 // All pieces are validated. The last one's span may continue in the next region.
                 None if response.resume_key.is_empty() => {
                     let piece_count = pieces.len();
-                    let remainder = pieces.last().and_then(|last| remainder_after(&spans[piece_count - 1], last));
+                    let remainder = pieces.last().and_then(|last| span_after_prefix(&spans[piece_count - 1], last));
                     spans.drain(..piece_count);
                     spans.splice(..0, remainder);
                 }
@@ -178,7 +178,7 @@ impl Client {
 }
 
 /// Returns the part of `span` after its prefix `piece`, or `None` if nothing is left.
-fn remainder_after(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
+fn span_after_prefix(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
     let rest = KeyRange::new(piece.end.clone(), span.end.clone());
     (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)
 }

@@ -34,7 +34,7 @@ use proto::{
 use raftstore::Target;
 
 pub(super) use self::history::SpeculationHistory;
-use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::State};
+use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
 use crate::{Error, Reply, codec};
 
 /// The snapshot of a speculating handle: the newest version of each key.
@@ -75,14 +75,14 @@ pub(crate) struct SpeculationLog {
     pub(super) deferred_locks: Vec<DeferredLock>,
     statement_text: Bytes,
     /// Whether the statement has asked for a fresh snapshot after a lock.
-    pub(super) has_snapshot_after_lock: bool,
+    pub(super) has_new_snapshot_after_lock: bool,
     /// Whether it has read since then.
     has_read_after_lock: bool,
     /// Set by any failure, because a caller might ignore the error.
     has_failed: bool,
 }
 
-impl State {
+impl MutableTxnState {
     /// Ends a running speculation with an error, before an operation that it cannot defer.
     pub(super) fn forbid_speculation(&mut self) -> Result<(), Error> {
         let Some(log) = &mut self.speculation_log else { return Ok(()) };
@@ -111,7 +111,7 @@ impl Speculation {
         self.txn.roll_back_to(&self.savepoint).await?;
 
         // A guard without a lock or a write would fail the commit.
-        let State { lock_verified_keys: guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
+        let MutableTxnState { keys_needing_lock_check: guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
         guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
         Ok(())
     }
@@ -191,7 +191,8 @@ impl Txn {
 
     /// Reads the committed rows of the sorted `keys`, and defers their locks.
     pub(super) async fn lock_speculatively(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let pairs = self.read_client().read_many(keys.to_vec(), self.point_read_options(NEWEST_TS)).await?;
+        let pairs =
+            self.round_trip_counting_client().read_many(keys.to_vec(), self.point_read_options(NEWEST_TS)).await?;
         let existing_keys = Vec::from_iter(pairs.iter().map(|pair| pair.key.clone()));
         self.defer_locks(if lock.absent { keys } else { &existing_keys }, lock, None)?;
 
@@ -223,7 +224,7 @@ impl Txn {
         // The region is recorded before its first read, so that the validation covers all writes from that index on.
         let index = self.update_speculation_log(|log| {
             let progress = progress?;
-            log.has_read_after_lock |= log.has_snapshot_after_lock;
+            log.has_read_after_lock |= log.has_new_snapshot_after_lock;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
             let new_reads = || ReplicaReads { route: route.clone(), follower_progress: replica, spans: Vec::new() };

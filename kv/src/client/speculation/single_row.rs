@@ -30,7 +30,7 @@ use crate::{
 /// The number of slots that keys are hashed into. A power of two.
 const KEY_HASH_SLOTS: usize = 1024;
 /// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
-const CONTENDED_ROW_BACKOFF: Duration = Duration::from_secs(1);
+const CONTENDED_ROW_LOCKING_PERIOD: Duration = Duration::from_secs(1);
 
 /// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
 /// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
@@ -52,7 +52,7 @@ impl ContendedRows {
     }
 
     pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
-        self.slot(key).store((now.0 + CONTENDED_ROW_BACKOFF).as_millis() as u64, Ordering::Relaxed);
+        self.slot(key).store((now.0 + CONTENDED_ROW_LOCKING_PERIOD).as_millis() as u64, Ordering::Relaxed);
     }
 }
 
@@ -80,7 +80,7 @@ impl SpeculativeRead {
 
 impl Client {
     /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
-    async fn read_stale_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
+    async fn read_local_replica_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
         let mut response = self.read_local_replica(route, key).await?;
         Some((response.pairs.pop()?.value, Timestamp(response.commit_ts)))
     }
@@ -104,15 +104,15 @@ impl Txn {
     ///
     /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
-        let client = self.read_client();
+        let client = self.round_trip_counting_client();
         let route = client.inner.region_map.read().locate(key).filter(|route| route.known_leader)?;
         if client.local_follower_store(&route).is_none()
-            || client.inner.hot_rows.contains(key, client.inner.clock.now())
+            || client.inner.contended_rows.contains(key, client.inner.clock.now())
         {
             return None;
         }
 
-        let (value, commit_ts) = client.read_stale_version(&route, key).await?;
+        let (value, commit_ts) = client.read_local_replica_version(&route, key).await?;
 
         // The commit can check only one such read, and only in a transaction without locks or a read set.
         let mut state = self.state().ok()?;
@@ -134,7 +134,7 @@ impl Txn {
             return own_write;
         }
         let route = self.client().inner.region_map.read().locate(key)?;
-        self.client().read_stale_version(&route, key).await.map(|(value, _)| value)
+        self.client().read_local_replica_version(&route, key).await.map(|(value, _)| value)
     }
 
     /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors

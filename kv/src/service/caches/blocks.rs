@@ -76,7 +76,7 @@ impl RequestContext<'_> {
     ) -> Result<RegionSnapshot, RegionError> {
         // Timestamp zero accepts the replica's state however far it lags.
         let stale_snapshot = if self.allows_follower_read {
-            self.inner.store.past_snapshot(&self.region_target, Timestamp::ZERO)
+            self.inner.store.past_snapshot(&self.addressed_region, Timestamp::ZERO)
         } else {
             None
         };

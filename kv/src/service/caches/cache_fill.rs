@@ -18,7 +18,7 @@ use super::Caches;
 use crate::{
     RegionStore,
     row_cache::{LARGEST_VALUE_BYTES, Segment},
-    service::{Inner, RequestContext},
+    service::{RequestContext, SharedServiceState},
 };
 
 /// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
@@ -33,7 +33,7 @@ const MAX_SEGMENTS_PER_MISS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
 struct CacheMiss {
-    region_target: Target,
+    addressed_region: Target,
     first_key: Bytes,
     last_key: Bytes,
     /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
@@ -46,9 +46,9 @@ impl CacheMiss {
     /// Returns a snapshot from which the missed keys can be loaded.
     fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
         if self.is_follower_read {
-            store.applied_snapshot(&self.region_target, LogIndex(0))
+            store.applied_snapshot(&self.addressed_region, LogIndex(0))
         } else {
-            store.try_snapshot(&self.region_target)?.ok()
+            store.try_snapshot(&self.addressed_region)?.ok()
         }
     }
 }
@@ -74,11 +74,11 @@ impl RequestContext<'_> {
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
     /// the engine.
     pub(in crate::service) fn queue_span_for_caching(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
-        self.inner.queue_cache_fill(self.region_target, first, last, read_ts, self.read_index.is_some());
+        self.inner.queue_cache_fill(self.addressed_region, first, last, read_ts, self.read_index.is_some());
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     /// Queues the uncached keys from `first` to `last` for loading into the row cache, and starts the task that loads
     /// them unless it is running. Drops the miss if the cache declines it or the queue is full.
     pub(super) fn queue_cache_fill(
@@ -97,7 +97,7 @@ impl Inner {
         if queue.misses.len() < MAX_QUEUED_MISSES {
             let last = Bytes::copy_from_slice(last);
             queue.misses.push_back(CacheMiss {
-                region_target: target,
+                addressed_region: target,
                 first_key: first,
                 last_key: last,
                 read_ts,
@@ -128,9 +128,9 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
         // Let the row cache use the memory that the other caches do not need now.
         caches.rebalance_memory();
         let region = if miss.is_follower_read {
-            store.applied(&miss.region_target).map(|(view, _)| Arc::clone(&view.region))
+            store.applied(&miss.addressed_region).map(|(view, _)| Arc::clone(&view.region))
         } else {
-            store.leased(&miss.region_target)
+            store.leased(&miss.addressed_region)
         };
         if let Some(region) = region {
             let fill = CacheFill { caches, store, miss: &miss, region_range: &region.range };

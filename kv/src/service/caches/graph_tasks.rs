@@ -23,7 +23,7 @@ struct VectorGraphTask {
     caches: Arc<Caches>,
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
-    region_target: Target,
+    addressed_region: Target,
     graph_id: GraphId,
     graph: SharedGraph,
     /// The keys that the task has not reached yet.
@@ -58,7 +58,7 @@ impl RequestContext<'_> {
             caches: Arc::clone(&self.inner.caches),
             store: Arc::clone(&self.inner.store),
             clock: Arc::clone(&self.inner.clock),
-            region_target: self.region_target,
+            addressed_region: self.addressed_region,
             graph_id: id,
             graph,
             remaining_range,
@@ -87,8 +87,8 @@ fn run_in_steps(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool
 impl VectorGraphTask {
     /// Returns the present state of this store's replica, leader or not. `None` if the region has changed its range.
     fn snapshot(&self) -> Option<RegionSnapshot> {
-        let as_leader = self.store.try_snapshot(&self.region_target).and_then(Result::ok);
-        as_leader.or_else(|| self.store.past_snapshot(&self.region_target, Timestamp::ZERO))
+        let as_leader = self.store.try_snapshot(&self.addressed_region).and_then(Result::ok);
+        as_leader.or_else(|| self.store.past_snapshot(&self.addressed_region, Timestamp::ZERO))
     }
 }
 

@@ -22,7 +22,7 @@ use raftstore::{
 use smallvec::SmallVec;
 
 use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
-use super::{RequestContext, pushed_commits::PushedCommitTxns, sequence::SequenceTable};
+use super::{RequestContext, pushed_commit_txns::PushedCommitTxns, sequence::SequenceTable};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
@@ -58,7 +58,7 @@ pub(super) struct Caches {
     pub(super) read_leases: read_leases::ReadLeaseTable,
     pub(super) sequences: Mutex<SequenceTable>,
     pub(super) feed_index: Mutex<FeedIndex>,
-    pub(super) pushed_commits: Mutex<PushedCommitTxns>,
+    pub(super) pushed_commit_txns: Mutex<PushedCommitTxns>,
     pub(super) recent_writes: Mutex<super::speculation::RecentWrites>,
     /// The highest commit timestamp of the user rows that were written to the engine.
     pub(super) max_commit_ts: AtomicU64,
@@ -182,7 +182,7 @@ impl RequestContext<'_> {
         // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
         // write these keys without taking this store's latches.
         if !latest_states.is_empty()
-            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.region_target }).is_none()
+            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.addressed_region }).is_none()
         {
             latest_states.clear();
         }

@@ -38,16 +38,16 @@ use crate::{
     mvcc::Reader,
     planted::Planted,
     row_cache::LARGEST_VALUE_BYTES,
-    row_locks::{GRACE_PERIOD, MAX_DRIFT_PERCENT},
-    service::{Inner, RequestContext, Service},
+    row_locks::{LOCK_LEASE_WITH_DRIFT, MAX_DRIFT_PERCENT},
+    service::{RequestContext, Service, SharedServiceState},
 };
 
 /// How long a gateway may use a lease after it has sent the request. The first write of a table may wait this long.
 pub(crate) const READ_LEASE_DURATION: Duration = Duration::from_millis(50);
 /// How long a store honours a lease: [`READ_LEASE_DURATION`] and the allowance for drift.
-const LEASE_WITH_DRIFT: Duration =
+const READ_LEASE_WITH_DRIFT: Duration =
     Duration::from_micros(READ_LEASE_DURATION.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
-const _: () = assert!(LEASE_WITH_DRIFT.as_micros() <= GRACE_PERIOD.as_micros());
+const _: () = assert!(READ_LEASE_WITH_DRIFT.as_micros() <= LOCK_LEASE_WITH_DRIFT.as_micros());
 /// Maximum number of tables that a store watches. Further ones get no leases.
 const MAX_WATCHED_TABLES: usize = 1024;
 /// A watch or a read index that nobody has asked for in this time is dropped.
@@ -169,7 +169,7 @@ impl Service {
     }
 }
 
-impl Inner {
+impl SharedServiceState {
     /// Ends the quiet periods of `tables`, and drops the watches whose leases are over. Returns the remaining time of
     /// the other leases. A write must repeat the call until that is zero.
     fn stop_read_leases(&self, tables: &[u32]) -> Duration {
@@ -238,8 +238,8 @@ impl RequestContext<'_> {
 
         // In this order, the snapshot has the writes of all commands before `oldest_command`.
         let oldest_command = inner.latches.unfinished_command_ids().start;
-        let snapshot = inner.store.try_snapshot(&self.region_target)?.ok()?;
-        let leadership = Target { term: Some(snapshot.term), ..self.region_target };
+        let snapshot = inner.store.try_snapshot(&self.addressed_region)?.ok()?;
+        let leadership = Target { term: Some(snapshot.term), ..self.addressed_region };
 
         let mut watches = leases.watched_tables.lock();
         let now = inner.clock.now();
@@ -266,7 +266,7 @@ impl RequestContext<'_> {
         let previous = period.grants_by_region.get(&leadership.region).filter(|grant| grant.leadership == leadership);
         let read_index = previous.map_or(snapshot.applied, |grant| grant.read_index);
         period.grants_by_region.insert(leadership.region, ReadLeaseGrant { leadership, read_index, granted_at: now });
-        watch.leases_end = Some(now + LEASE_WITH_DRIFT);
+        watch.leases_end = Some(now + READ_LEASE_WITH_DRIFT);
         Some(read_index.0)
     }
 
@@ -305,7 +305,7 @@ impl RequestContext<'_> {
         if remaining.is_zero() && !self.is_in_grace_period(snapshot) {
             return Ok(());
         }
-        let busy = RegionError::server_busy("", LEASE_WITH_DRIFT.as_millis() as u64 + 1);
+        let busy = RegionError::server_busy("", READ_LEASE_WITH_DRIFT.as_millis() as u64 + 1);
         Err(RegionError { message: "the range may have read leases".into(), ..busy })
     }
 }

@@ -74,7 +74,7 @@ impl RequestContext<'_> {
         rows: &[Bytes],
         mode: RowLockMode,
     ) -> Result<Option<(Bytes, Lock)>, MvccError> {
-        if !self.inner.row_locks.durable_lock_regions.contains(self.region_target.region) {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.addressed_region.region) {
             return Ok(None);
         }
 
@@ -91,7 +91,7 @@ impl RequestContext<'_> {
     /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read,
     /// returns timestamp zero, an unknown transaction.
     pub(in crate::service) fn durable_lock_owner(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
-        if !self.inner.row_locks.durable_lock_regions.contains(self.region_target.region) {
+        if !self.inner.row_locks.durable_lock_regions.contains(self.addressed_region.region) {
             return None;
         }
         let snapshot = self.inner.store.engine_snapshot();

@@ -34,20 +34,20 @@ const SLOW_PREWRITE_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// Adds a write to the store's [`RecentWrites`] when it is dropped. That must happen after the outcome of the proposal
 /// is known, and before its in-memory locks and latches are released.
-pub(super) struct RecentWriteGuard {
+pub(super) struct RecordWriteOnDrop {
     store: Arc<dyn RegionStore>,
     caches: Arc<Caches>,
-    region_target: Target,
+    addressed_region: Target,
     keys: Option<WriteKeys>,
 }
 
-impl Drop for RecentWriteGuard {
+impl Drop for RecordWriteOnDrop {
     fn drop(&mut self) {
         let mut writes = self.caches.recent_writes.lock();
-        let region = self.region_target.region;
+        let region = self.addressed_region.region;
         // If the keys are unknown or the term has changed, any key of the region counts as written.
-        match (self.keys.take(), self.store.applied(&self.region_target)) {
-            (Some(keys), Some((view, index))) if Some(view.term) == self.region_target.term => {
+        match (self.keys.take(), self.store.applied(&self.addressed_region)) {
+            (Some(keys), Some((view, index))) if Some(view.term) == self.addressed_region.term => {
                 writes.record(region, view.term, index, keys);
             }
             _ => writes.record_write_of_unknown_keys(region),
@@ -64,11 +64,11 @@ struct RegionReadSet<'a> {
 
 impl<'a> RequestContext<'a> {
     /// Returns the guard of a write of the sorted `keys`, or with `None` of any keys.
-    pub(super) fn recent_write_guard(&self, snapshot: &RegionSnapshot, keys: Option<&[Bytes]>) -> RecentWriteGuard {
-        RecentWriteGuard {
+    pub(super) fn record_write_on_drop(&self, snapshot: &RegionSnapshot, keys: Option<&[Bytes]>) -> RecordWriteOnDrop {
+        RecordWriteOnDrop {
             store: Arc::clone(&self.inner.store),
             caches: Arc::clone(&self.inner.caches),
-            region_target: Target { term: Some(snapshot.term), ..self.region_target },
+            addressed_region: Target { term: Some(snapshot.term), ..self.addressed_region },
             keys: keys.and_then(WriteKeys::new),
         }
     }
@@ -79,12 +79,12 @@ impl<'a> RequestContext<'a> {
         if self.inner.clock.now().since(started_at) < SLOW_PREWRITE_THRESHOLD {
             return 0;
         }
-        let Some((view, index)) = self.inner.store.applied(&self.region_target) else { return 0 };
+        let Some((view, index)) = self.inner.store.applied(&self.addressed_region) else { return 0 };
         if view.peer.store == caller || view.region.peer_on(caller).is_none() {
             return 0;
         }
 
-        self.inner.store.send_commit_index(caller, vec![self.region_target.region]);
+        self.inner.store.send_commit_index(caller, vec![self.addressed_region.region]);
         index.0
     }
 
@@ -130,7 +130,7 @@ impl<'a> RequestContext<'a> {
 
     fn context_for_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
         let target = Target { region: RegionId(region), epoch: epoch?.into(), term: None };
-        (target.region != PD_REGION).then_some(RequestContext { region_target: target, ..*self })
+        (target.region != PD_REGION).then_some(RequestContext { addressed_region: target, ..*self })
     }
 
     fn decode_read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<RegionReadSet<'a>> {
@@ -146,7 +146,7 @@ impl<'a> RequestContext<'a> {
     /// Returns whether no other transaction's row lock conflicts with `locks`, or `None` if the region is not here.
     fn are_rows_lockable(&self, locks: &RegionLocks) -> Option<bool> {
         let (view, _) =
-            self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.region_target)?;
+            self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.addressed_region)?;
         let request = locks.request.as_ref()?;
         let scope = LockScope { region: view.region.id, term: view.term };
         let blocker = |key| self.inner.row_locks.blocking_txn(key, Timestamp(request.start_ts), request.mode(), scope);
@@ -167,7 +167,7 @@ impl<'a> RequestContext<'a> {
 impl RegionReadSet<'_> {
     /// Returns whether this store is the leader, and the reads are current. `witness` may confirm a hibernating leader.
     async fn validate(&self, witness: Option<StoreId>) -> bool {
-        let RequestContext { inner, region_target: target, .. } = &self.context;
+        let RequestContext { inner, addressed_region: target, .. } = &self.context;
         let is_leader = inner.store.leased(target).is_some()
             || witness
                 .is_some_and(|witness| inner.is_leadership_confirmed_by(witness, &self.follower_progress, target))
@@ -177,7 +177,7 @@ impl RegionReadSet<'_> {
 
     /// Returns whether no write of the spans is in flight, or was applied after the index of the caller's replica.
     fn is_current(&self) -> bool {
-        let RequestContext { inner, region_target: target, .. } = &self.context;
+        let RequestContext { inner, addressed_region: target, .. } = &self.context;
         let index = LogIndex(self.follower_progress.applied_index);
         // Look at the writes in flight first. One that leaves the flight meanwhile is then among the recent writes.
         let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());

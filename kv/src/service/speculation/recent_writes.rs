@@ -11,7 +11,7 @@ use proto::{KeyRange, LogIndex, RegionId, Term};
 /// The memory of the list in bytes, about: the keys of the last few thousand short transactions.
 const MAX_RECENT_WRITES_BYTES: usize = 512 << 10;
 /// A write whose keys take more memory than this is not listed.
-const MAX_WRITE_BYTES: usize = MAX_RECENT_WRITES_BYTES / 16;
+const MAX_KEY_BYTES_PER_WRITE: usize = MAX_RECENT_WRITES_BYTES / 16;
 
 /// The sorted keys of one write. They are copies, so that they do not keep their request in memory.
 pub(in crate::service) struct WriteKeys(Vec<Bytes>);
@@ -23,7 +23,7 @@ fn memory_bytes(keys: &[Bytes]) -> usize {
 impl WriteKeys {
     /// Copies sorted keys. Returns `None` if they are too many.
     pub(in crate::service) fn new(keys: &[Bytes]) -> Option<Self> {
-        if memory_bytes(keys) > MAX_WRITE_BYTES {
+        if memory_bytes(keys) > MAX_KEY_BYTES_PER_WRITE {
             return None;
         }
         let mut copy = Bytes::from(keys.concat());

@@ -66,7 +66,7 @@ use crate::{
         read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
         route::{AttemptOutcome, Deadline},
         serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
-        txn::{Inner, Txn},
+        txn::{SharedTxnState, Txn},
         undo_marks::UndoMark,
     },
     error::KeyErrorClass,
@@ -140,14 +140,14 @@ enum PrewriteAttempt {
 }
 
 /// The spilled writes that a scan sees: those that its transaction made before the scan.
-pub(crate) struct SpillReadView {
-    txn: Arc<Inner>,
+pub(crate) struct VisibleSpilledWrites {
+    txn: Arc<SharedTxnState>,
     mark: UndoMark,
 }
 
-impl SpillReadView {
-    pub(crate) fn new(txn: Arc<Inner>, mark: UndoMark) -> Self {
-        SpillReadView { txn, mark }
+impl VisibleSpilledWrites {
+    pub(crate) fn new(txn: Arc<SharedTxnState>, mark: UndoMark) -> Self {
+        VisibleSpilledWrites { txn, mark }
     }
 
     pub(crate) fn visible_own_writes(&self) -> Option<OwnWrites> {
@@ -184,7 +184,7 @@ impl SpillState {
     }
 }
 
-impl Inner {
+impl SharedTxnState {
     fn own_writes(&self, generation: u64) -> Option<OwnWrites> {
         let start_ts = self.start_ts.0;
         self.state.lock().spill_state.is_some().then_some(OwnWrites { start_ts, generation })
@@ -325,7 +325,7 @@ impl Txn {
         self.finish_spill_batch().await?;
         // Index entries ("covered" keys) rely on their rows' conflict checks. A new timestamp for their own check keeps
         // the earlier commits of other transactions from conflicting with them.
-        let has_covered = self.state()?.buffer.has_covered_writes();
+        let has_covered = self.state()?.buffer.has_row_checked_writes();
         let covered_check_ts = if has_covered {
             self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?
         } else {
@@ -377,7 +377,7 @@ impl Txn {
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
             locked_keys.push((key.clone(), *allows_key_share));
-            if state.lock_verified_keys.remove(key) || state.verifies_locks_on_spill {
+            if state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }

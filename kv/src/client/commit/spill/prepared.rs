@@ -326,7 +326,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             if let Some(commit_ts) = outcome.filter(|_| txn.reads.is_some()) {
-                self.inner.conflict_tracker.mark_reads_unknown(commit_ts);
+                self.inner.serializable_conflicts.mark_reads_unknown(commit_ts);
             }
             self.resolve_locks_in_ranges(txn.lock_ranges.clone(), txn.start_ts, outcome.unwrap_or_default()).await
         })

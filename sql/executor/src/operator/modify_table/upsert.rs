@@ -166,6 +166,10 @@ impl<'a> ModifyTableCall<'a, '_> {
                     // The prefetched results have no answer. A request may wait, so the earlier rows take their keys
                     // and report their errors first.
                     self.finish_postponed_key_checks()?;
+
+                    // While prefetched rows remain, keep the flush count of their request. A newer count would hide a
+                    // flush that has invalidated the conflict cache, so `next_input_row` would not prefetch again, and
+                    // each remaining row would need a request of its own.
                     if self.state.row_locks.ahead.is_empty() {
                         self.state.row_locks.note_lock_request(search.txn);
                     }
