@@ -245,6 +245,27 @@ impl Session {
         indexes
     }
 
+    /// Fails with 0A000 if the transaction has rewritten or refreshed one of `tables` since `reader` was made. The
+    /// reader would find the new storage empty, which is right only after CREATE TABLE and TRUNCATE.
+    fn check_not_rewritten_since(&mut self, reader: &Reader, tables: &[Table]) -> SqlResult<()> {
+        let Some(open) = self.transaction.as_open_mut() else { return Ok(()) };
+        let Some(pending) = &open.pending else { return Ok(()) };
+
+        for table in tables {
+            let storage_id = table.storage_id;
+            if reader.is_unpublished(storage_id) || !pending.unpublished.contains(&storage_id) {
+                continue;
+            }
+            if table.origin() != storage_id || table.family.materialized.is_some() {
+                return Err(SqlError::unsupported(format!(
+                    "reading \"{}\" in a cursor or statement that began before its rewrite",
+                    table.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is
     /// planned again.
     fn plan_and_lock_partitions(
@@ -288,6 +309,9 @@ impl Session {
         self.transaction().check_query_access_mode(&query)?;
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
+        if let Some(reader) = &options.reader {
+            self.check_not_rewritten_since(reader, &plan.scanned)?;
+        }
 
         let reader = self.guard().block_on(async {
             let mut reader = match options.reader.take() {
